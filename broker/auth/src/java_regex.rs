@@ -15,7 +15,12 @@ pub(crate) fn compile(java: &str) -> Result<Regex, regex::Error> {
 
 /// Compiles a pattern in Java's syntax so that it has to match a whole text.
 pub fn compile_whole(java: &str) -> Result<Regex, regex::Error> {
-    regex::RegexBuilder::new(&format!("^(?:{})$", convert_pattern(java))).size_limit(MAX_COMPILED_BYTES).build()
+    regex::RegexBuilder::new(&whole_pattern(java)).size_limit(MAX_COMPILED_BYTES).build()
+}
+
+/// The text that [`compile_whole`] compiles.
+pub fn whole_pattern(java: &str) -> String {
+    format!("^(?:{})$", convert_pattern(java))
 }
 
 /// Whether a pattern from [`compile_whole`] is known to match no text that begins with the prefix. The answer is also
@@ -35,7 +40,7 @@ pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> bool {
 }
 
 /// Replaces two constructs that only Java's syntax has: the quotes `\Q…\E` that Hadoop's tools write, and `\p{Alnum}`.
-pub fn convert_pattern(java: &str) -> String {
+fn convert_pattern(java: &str) -> String {
     let mut pattern = String::new();
     let mut rest = java;
     while let Some((before, escaped)) = rest.split_once('\\') {

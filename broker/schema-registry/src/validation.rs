@@ -1,7 +1,7 @@
 //! Refuses records without a registered schema, in topics that are configured to validate them. Only the schema id is checked,
 //! not whether the data conforms to the schema.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -12,12 +12,17 @@ use lockgate_log::records::{self, RecordError, RecordView};
 use lockgate_schema_formats::framing::{self, KEY_HEADER, SchemaId, VALUE_HEADER};
 use lockgate_services::Services;
 use lockgate_services::schemas::{SchemaBatch, SchemaRefusals};
+use tokio::sync::Semaphore;
 
 use crate::Replica;
 use crate::model::RegistryState;
 
 /// How long a validation waits for the replica. The producer repeats its request if the registry takes longer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One check for each core runs at a time, because each has its batch in memory decompressed, which may be many times its request.
+static TURNS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
 /// Why a batch is refused, with the message for the producer.
 enum Fault {
@@ -66,7 +71,12 @@ async fn validate(batch: &Arc<SchemaBatch>, replica: &Arc<Replica>, services: &S
 }
 
 async fn check_on_blocking_thread(batch: Arc<SchemaBatch>, replica: Arc<Replica>) -> Result<(), Fault> {
-    let task = tokio::task::spawn_blocking(move || check_batch(&batch, &replica));
+    // This cannot fail, because the semaphore is never closed.
+    let turn = TURNS.acquire().await;
+    let task = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        check_batch(&batch, &replica)
+    });
     task.await.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use lockgate_auth::java_regex::{compile_whole, convert_pattern};
+use lockgate_auth::java_regex::{compile_whole, whole_pattern};
 use lockgate_coordinator::pattern::cost::translation_steps_of_text;
 use lockgate_coordinator::pattern::limits::MAX_REGEX_STEPS;
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
 pub(super) fn check<'a>(patterns: impl Iterator<Item = &'a String>) -> Result<(), String> {
     let mut steps = 0;
     for pattern in patterns {
-        steps += translation_steps_of_text(&convert_pattern(pattern));
+        steps += translation_steps_of_text(&whole_pattern(pattern));
         if steps > MAX_REGEX_STEPS {
             return Err("the patterns take too much work to compile; use fewer case-insensitive classes".to_owned());
         }
@@ -53,5 +53,9 @@ mod tests {
 
         let expensive = [format!("(?i){}", r"[\x00-\x{10FFFF}]".repeat(180))];
         assert!(check(expensive.iter()).is_err_and(|reason| reason.contains("too much work")));
+
+        // Only the group that is put around it makes this one valid.
+        let unbalanced = [format!("a){}(b", expensive[0])];
+        assert!(check(unbalanced.iter()).is_err_and(|reason| reason.contains("too much work")));
     }
 }

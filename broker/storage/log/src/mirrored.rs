@@ -24,7 +24,7 @@ use super::header::{BatchHeader, HEADER_LEN};
 use super::mirrored_batch::{MirroredBatch, gap_batch, needs_decompression, prepare};
 use super::partition::Partition;
 use super::{LogAppendInfo, LogBounds, LogError, refusal};
-use crate::limits::{INLINE_DECOMPRESSION_BYTES, MAX_MIRRORED_OFFSET};
+use crate::limits::MAX_MIRRORED_OFFSET;
 use crate::store::{FlushTiming, Offset};
 
 impl Partition {
@@ -192,7 +192,7 @@ impl Partition {
     }
 }
 
-/// Checks a batch of the source and cuts it to `offsets`. If that needs a long decompression, the runtime first hands
+/// Checks a batch of the source and cuts it to `offsets`. If that needs a decompression, the runtime first hands
 /// this thread's other tasks to another thread.
 fn prepare_without_stalling(
     batch: &[u8],
@@ -200,7 +200,7 @@ fn prepare_without_stalling(
     is_compacted: bool,
 ) -> Result<MirroredBatch<'_>, LogError> {
     let offset_for_message = offsets.start;
-    let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &offsets, is_compacted);
+    let is_slow = needs_decompression(batch, &offsets, is_compacted);
     let result = off_worker_if(is_slow, || prepare(batch, offsets, is_compacted));
     result.map_err(|error| error.at(offset_for_message))
 }

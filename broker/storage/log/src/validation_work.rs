@@ -30,6 +30,7 @@ pub(super) fn validate_without_stalling<'a>(
     let ordinary_bytes = batch.len().max(INLINE_DECOMPRESSION_BYTES).saturating_mul(ORDINARY_COMPRESSION_RATIO);
     let result = off_worker_if(is_slow(batch, config), || validate_within(batch, config, now_ms, ordinary_bytes));
 
+    // A batch that is invalid for another reason fails again, in little time.
     let is_invalid = matches!(result, Err(LogError::Refused { code: ResponseError::InvalidRecord, .. }));
     if is_invalid && is_compressed(batch) {
         return off_worker(|| EXPANSIONS.run(|| validate(batch, config, now_ms)))?;

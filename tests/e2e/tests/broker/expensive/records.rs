@@ -28,6 +28,7 @@ cases! {
     ci Produce produce_small_batches_that_decompress_to_much,
     ci Produce produce_one_small_batch_that_decompresses_to_much,
     long Produce many_producers_of_batches_that_decompress_to_much,
+    long Produce many_producers_to_a_topic_that_validates_schemas,
     long Fetch fetch_unknown_partitions,
     long Fetch fetch_below_a_huge_name,
     long ShareFetch share_fetch_unknown_partitions,
@@ -132,6 +133,18 @@ fn many_producers_of_batches_that_decompress_to_much(fixture: &mut Fixture) -> R
         lockgate_harness::requests::produce(&mut fixture.connect()?, TOPIC, 0, Batch::of(["last"]).encode().freeze())?;
     ensure!(stored == PRODUCERS as i64, "{stored} batches are stored");
     Ok(())
+}
+
+/// The check of schema ids has each batch in memory whole, too.
+fn many_producers_to_a_topic_that_validates_schemas(fixture: &mut Fixture) -> Result<()> {
+    const PRODUCERS: usize = 100;
+    fixture.operator()?.create_topic(TOPIC, Partitions(1), &[("confluent.value.schema.validation", "true")])?;
+    let request = produce_request(topic_name(TOPIC), 1, Some(gzip_batch_of_zeros(60 << 20)?));
+
+    let responses = fixture.at_once(PRODUCERS, &request, PRODUCE)?;
+    ensure!(responses.iter().all(Option::is_some), "a connection was closed");
+    let response = fixture.answered(&request, PRODUCE)?;
+    ensure_all(produce_codes(&response), 1, Some(ResponseError::InvalidRecord))
 }
 
 fn fetch_request(topic: TopicName, partitions: usize) -> FetchRequest {
