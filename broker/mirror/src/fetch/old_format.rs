@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 
 use bytes::Buf;
+use lockgate_common::tasks::off_worker_if;
 use lockgate_log::codec::{self, Codec};
 use lockgate_log::header::{Attributes, BatchHeader, NO_TIMESTAMP};
 use lockgate_log::records::{self, RecordView};
@@ -55,10 +56,14 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     let outer = Message::parse(message)?;
     // The old formats do not allow zstd.
     let codec = outer.attributes.codec().filter(|codec| *codec != Codec::Zstd)?;
+    off_worker_if(codec != Codec::None, || convert_parsed(message, &outer, codec))
+}
+
+fn convert_parsed(message: &[u8], outer: &Message<'_>, codec: Codec) -> Option<(BatchHeader, Vec<u8>)> {
     // An uncompressed message is treated as its own single inner message.
     let inner_messages =
         if codec == Codec::None { Cow::Borrowed(message) } else { Cow::Owned(outer.decompress(codec)?) };
-    let (mut header, encoded_records) = encode_records(&outer, &inner_messages)?;
+    let (mut header, encoded_records) = encode_records(outer, &inner_messages)?;
 
     // The outer offset is that of the last inner message. Format 1 has relative inner offsets, so only this gives the real base.
     header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;

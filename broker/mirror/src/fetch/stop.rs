@@ -16,6 +16,8 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
+use lockgate_common::tasks::off_worker_if;
+use lockgate_log::codec::Codec;
 use lockgate_log::header::HEADER_LEN;
 use lockgate_log::records::{self, RecordError};
 use lockgate_log::store::Offset;
@@ -78,9 +80,11 @@ impl Stop {
 pub(super) fn each_record(batch: &SourceBatch<'_>, mut visit: impl FnMut(Offset, i64)) -> Result<(), RecordError> {
     let header = &batch.header;
     let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
-    records::walk(codec, &batch.bytes[HEADER_LEN..], header.count, |record| {
-        visit(header.offset(record.offset_delta), header.timestamp(record.timestamp_delta));
-        ControlFlow::Continue(())
+    off_worker_if(codec != Codec::None, || {
+        records::walk(codec, &batch.bytes[HEADER_LEN..], header.count, |record| {
+            visit(header.offset(record.offset_delta), header.timestamp(record.timestamp_delta));
+            ControlFlow::Continue(())
+        })
     })
 }
 
