@@ -236,6 +236,7 @@ mod tests {
         state.set_attr("login", Value::object([("user", Value::from("u")), ("password", Value::from("hush"))]));
         let encoded = codec.encode(&state, &[&stored]).expect("encodes");
         let decoded = codec.decode(Some(&encoded), Origin::State).expect("decodes");
-        assert_eq!((decoded.value, decoded.written), (stored.value, stored.written));
+        assert_eq!(decoded.value, stored.value);
+        assert_eq!(decoded.written_objects_by_attribute, stored.written_objects_by_attribute);
     }
 }
