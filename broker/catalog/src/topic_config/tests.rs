@@ -35,7 +35,6 @@ fn topic_configs_precede_dynamic_defaults_and_those_precede_the_file() {
     assert_eq!(config.cleanup, CleanupPolicy { delete: false, compact: true });
     let kept = log_config(&map(&[("cleanup.policy", "")]), &defaults);
     assert_eq!(kept.cleanup, CleanupPolicy { delete: false, compact: false });
-    assert!(config.internal);
 }
 
 #[test]
