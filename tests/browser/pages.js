@@ -7,7 +7,7 @@ const { HOSTILE, PASSWORD, shell } = require("./data");
 
 // From the console's own table, so that a new page is tested, too.
 const ROUTES = readFileSync(`${__dirname}/../../broker/console/src/pages/mod.rs`, "utf8");
-const PAGES = [...ROUTES.matchAll(/Route::get\("([\w-]*)"/g)].map((match) => match[1]);
+const PAGES = [...ROUTES.matchAll(/Route::get\(\s*"([\w-]*)"/g)].map((match) => match[1]);
 const DOWNLOADS = ["download", "records-download", "schema-download", "client-ca"];
 
 module.exports = {
