@@ -101,12 +101,14 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     finished(&mut connection, &partitions, &before)?;
 
     step("move partitions to a broker that fails");
-    move_to_a_broker_that_fails(cluster, &partitions, controller)?;
+    let survivor = move_to_a_broker_that_fails(cluster, &partitions, controller)?;
 
     step("check the records");
     commit(long)?;
     let count = producer.finish()?;
     drop(member);
+    // kcat exits if its first bootstrap server refuses before it has added the others.
+    let kcat = cluster.kcat(&cluster.brokers[survivor].bootstrap())?;
     read.extend(kcat.read_as("readers", ORDERS)?);
     each_once(&read, count).context("as read by a group")?;
     each_once(&kcat.read(ORDERS)?, count).context("as read")?;
@@ -125,8 +127,8 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The last broker gets all shards, so the partitions move between two of its own.
-fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], killed: usize) -> Result<()> {
+/// The last broker gets all shards, so the partitions move between two of its own. Returns its index.
+fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], killed: usize) -> Result<usize> {
     let survivor = until(TIMEOUT, "a new controller", || cluster.controller().ok().filter(|now| *now != killed))?;
     let victim = 3 - killed - survivor;
     let mut connection = cluster.connect(survivor)?;
@@ -152,7 +154,8 @@ fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], 
     // On a busy machine, the cluster may notice the failure first.
     let moving: Vec<_> = partitions.iter().filter(|partition| !refused.contains_key(partition)).cloned().collect();
     println!("{} partitions move to a failed broker", moving.len());
-    finished(&mut connection, &moving, &before).map(drop)
+    finished(&mut connection, &moving, &before)?;
+    Ok(survivor)
 }
 
 /// `None` unless all partitions have a leader.
