@@ -216,6 +216,7 @@ fn single_broker_keeps_reserves() -> Result<()> {
 #[test]
 fn cluster_keeps_reserves_also_after_a_failover() -> Result<()> {
     let mut cluster = Cluster::start(Brokers(2), &options(LimitDivisor(1_000)))?;
+    cluster.settled()?;
     let topic = add_users(&cluster.brokers[0], Partitions(4))?;
     coordinators_keep_a_reserve(&cluster.brokers)?;
     cluster.brokers[1].stop()?;
