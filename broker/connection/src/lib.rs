@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use authentication::Authentication;
 use frames::{FrameError, FrameLimit, FrameReader};
-use futures_util::future::BoxFuture;
 use lockgate_auth::{ConnectionId, Principal, RevocationCheck};
 use lockgate_common::holdings::Holding;
 use lockgate_common::limits::{FRAME_BEFORE_AUTHENTICATION, FRAME_WITH_TOKEN, PIPELINED_REQUESTS};
@@ -54,7 +53,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
-pub use transport::{ClientStream, SendError, Transport, UnsentParts};
+pub use transport::{SendError, Transport, UnsentParts};
 
 /// How long requests in progress may take when the broker stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,33 +125,10 @@ impl CloseReason {
 }
 
 /// Serves a connection until one side closes it.
-pub fn serve(
-    stream: impl Into<ClientStream>,
-    info: ConnectionInfo,
-    services: Arc<Services>,
-    memory: Arc<MemoryBudget>,
-    stop: CancellationToken,
-) -> BoxFuture<'static, ()> {
-    serve_stream(stream.into(), info, services, memory, stop)
-}
-
-/// Not generic and boxed, so that callers do not compile the connection's loop again. Each kind of stream has a loop of
-/// its own, so a request pays for no dynamic call.
-fn serve_stream(
-    stream: ClientStream,
-    info: ConnectionInfo,
-    services: Arc<Services>,
-    memory: Arc<MemoryBudget>,
-    stop: CancellationToken,
-) -> BoxFuture<'static, ()> {
-    match stream {
-        ClientStream::Plaintext(socket) => Box::pin(serve_transport(socket, info, services, memory, stop)),
-        ClientStream::Tls(socket) => Box::pin(serve_transport(*socket, info, services, memory, stop)),
-        ClientStream::InProcess(pipe) => Box::pin(serve_transport(pipe, info, services, memory, stop)),
-    }
-}
-
-async fn serve_transport(
+///
+/// The future is not boxed here. It is part of the caller's, whose memory goes back to the system after many connections. Small
+/// blocks would stay with the allocator.
+pub async fn serve(
     transport: impl Transport,
     info: ConnectionInfo,
     services: Arc<Services>,

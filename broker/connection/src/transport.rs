@@ -36,31 +36,6 @@ impl From<io::Error> for SendError {
     }
 }
 
-/// The kinds of [`Transport`] that can be served.
-pub enum ClientStream {
-    Plaintext(TcpSocket),
-    Tls(Box<TlsSocket<TcpSocket>>),
-    InProcess(DuplexStream),
-}
-
-impl From<TcpSocket> for ClientStream {
-    fn from(socket: TcpSocket) -> Self {
-        Self::Plaintext(socket)
-    }
-}
-
-impl From<TlsSocket<TcpSocket>> for ClientStream {
-    fn from(socket: TlsSocket<TcpSocket>) -> Self {
-        Self::Tls(Box::new(socket))
-    }
-}
-
-impl From<DuplexStream> for ClientStream {
-    fn from(pipe: DuplexStream) -> Self {
-        Self::InProcess(pipe)
-    }
-}
-
 /// A client's byte stream.
 pub trait Transport: Socket {
     /// Sends the parts in order, and drops each as soon as the socket has taken it. It waits for the client until `pause_at`,

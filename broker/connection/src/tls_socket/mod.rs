@@ -22,7 +22,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use futures_util::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
@@ -30,7 +29,7 @@ use rustls::{ProtocolVersion, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use self::buffers::{ReceiveBuffer, SendBuffer};
-use super::socket::{Socket, TcpSocket};
+use super::socket::Socket;
 
 const MAX_BYTES_ENCRYPTED_AT_ONCE: usize = 64 << 10;
 
@@ -68,22 +67,12 @@ enum TlsProgress {
     Closed,
 }
 
-impl TlsSocket<TcpSocket> {
+impl<S: Socket> TlsSocket<S> {
     /// Performs the handshake. `buffer` has the bytes that were already read.
     ///
     /// Errors return the socket. Those of kind `InvalidData` are TLS errors, for which the client has been sent an
     /// alert.
-    pub fn accept(
-        config: Arc<ServerConfig>,
-        socket: TcpSocket,
-        buffer: Vec<u8>,
-    ) -> BoxFuture<'static, Result<Self, (io::Error, TcpSocket)>> {
-        Box::pin(Self::accept_on(config, socket, buffer))
-    }
-}
-
-impl<S: Socket> TlsSocket<S> {
-    async fn accept_on(config: Arc<ServerConfig>, socket: S, buffer: Vec<u8>) -> Result<Self, (io::Error, S)> {
+    pub async fn accept(config: Arc<ServerConfig>, socket: S, buffer: Vec<u8>) -> Result<Self, (io::Error, S)> {
         let tls = match UnbufferedServerConnection::new(config) {
             Ok(tls) => tls,
             Err(error) => return Err((io::Error::other(error), socket)),
@@ -407,7 +396,7 @@ mod tests {
             let name = ServerName::try_from("broker.example.com").expect("a name");
             let connector = TlsConnector::from(self.client.clone());
             let (accepted, connected) =
-                tokio::join!(TlsSocket::accept_on(self.server.clone(), near, Vec::new()), connector.connect(name, far));
+                tokio::join!(TlsSocket::accept(self.server.clone(), near, Vec::new()), connector.connect(name, far));
             (accepted.map_err(|(error, _)| error).expect("they agree"), connected.expect("they agree"))
         }
     }
@@ -483,7 +472,7 @@ mod tests {
             client
         });
         // The server comes to the end of the handshake when all of it has arrived.
-        let server = tokio::spawn(TlsSocket::accept_on(ends.server, near, Vec::new()));
+        let server = tokio::spawn(TlsSocket::accept(ends.server, near, Vec::new()));
         let _client = client.await.expect("it ends");
         let mut server = server.await.expect("it ends").map_err(|(error, _)| error).expect("they agree");
         let mut arrived = Vec::new();
@@ -495,7 +484,7 @@ mod tests {
     async fn plaintext_client_gets_alert() {
         let (near, mut far) = duplex(100_000);
         far.write_all(b"GET / HTTP/1.1\r\nHost: broker.example.com\r\n\r\n").await.expect("written");
-        let refused = TlsSocket::accept_on(test_configs(&version::TLS13).server, near, Vec::new()).await;
+        let refused = TlsSocket::accept(test_configs(&version::TLS13).server, near, Vec::new()).await;
         let (error, socket) = refused.err().expect("it is refused");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         drop(socket);
@@ -514,7 +503,7 @@ mod tests {
             record[5..9].copy_from_slice(&[1, 0xff, 0xff, 0xff]);
             while far.write_all(&record).await.is_ok() {}
         });
-        let refused = TlsSocket::accept_on(test_configs(&version::TLS13).server, near, Vec::new()).await;
+        let refused = TlsSocket::accept(test_configs(&version::TLS13).server, near, Vec::new()).await;
         assert_eq!(refused.err().expect("it is refused").0.kind(), io::ErrorKind::InvalidData);
         endless.await.expect("it ends");
     }
@@ -523,7 +512,7 @@ mod tests {
     async fn disconnect_is_not_a_tls_error() {
         let (near, far) = duplex(1000);
         drop(far);
-        let refused = TlsSocket::accept_on(test_configs(&version::TLS13).server, near, Vec::new()).await;
+        let refused = TlsSocket::accept(test_configs(&version::TLS13).server, near, Vec::new()).await;
         assert_eq!(refused.err().expect("the peer disconnected").0.kind(), io::ErrorKind::UnexpectedEof);
 
         let (mut server, client) = test_configs(&version::TLS13).connected(1000).await;

@@ -28,7 +28,7 @@ use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_common::limits;
 use lockgate_config::{SaslMechanism, Subnet};
 use lockgate_connection as connection;
-use lockgate_connection::{ClientStream, ConnectionInfo, ConnectionSlot, MemoryBudget, TcpSocket, TlsSocket};
+use lockgate_connection::{ConnectionInfo, ConnectionSlot, MemoryBudget, TcpSocket, TlsSocket, Transport};
 use lockgate_handlers::AdvertisedAddress;
 use lockgate_monitoring::http::read_proxy_header;
 use lockgate_schema_registry::SchemaRegistry;
@@ -376,7 +376,7 @@ impl Admission {
 
     async fn serve_api(
         &self,
-        stream: impl Into<ClientStream> + HttpStream + 'static,
+        stream: impl Transport + HttpStream + 'static,
         info: ConnectionInfo,
         stop: CancellationToken,
     ) {
