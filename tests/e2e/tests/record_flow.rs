@@ -93,7 +93,8 @@ fn most_bytes_in_flight(broker: &Broker, prompt: &Prompt, command: &str, topic: 
             let appended = total(&metrics, &format!("lockgate_topic_produced_bytes_total{{topic=\"{topic}\""))?;
             // No batch has more than 1 MB.
             most = most.max(appended - (total(&metrics, ANSWERED)? - answered_before) * MB);
-            thread::sleep(Duration::from_millis(100));
+            // A shard flushes as soon as it has 8 MiB, so the peak lasts only for a moment.
+            thread::sleep(Duration::from_millis(5));
         }
         running.join().expect("no panic")?;
         println!("{command}: {most} bytes in flight");
