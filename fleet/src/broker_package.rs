@@ -8,9 +8,9 @@ use crate::glibc::GlibcVersion;
 use crate::package::PackageFormat;
 use crate::payload::{self, Payload, PayloadKind};
 
-/// That of Ubuntu 24.04, which the Terraform modules start.
+/// The version in Ubuntu 24.04, which the Terraform modules start.
 const OLDEST_IMAGE_GLIBC: GlibcVersion = GlibcVersion::new(2, 39);
-/// That of EL 9.
+/// The version in EL 9.
 const OLDEST_HOST_GLIBC: GlibcVersion = GlibcVersion::new(2, 34);
 /// Paths of the dynamic loader in the stock images, for x86-64 and ARM.
 const IMAGE_LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];

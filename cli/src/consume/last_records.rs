@@ -86,7 +86,7 @@ struct Search {
     log_start: i64,
     window: Range<i64>,
     missing_count: usize,
-    /// Of the current window, and at most `missing_count`.
+    /// The last offsets in the current window. There are at most `missing_count`.
     last_offsets: VecDeque<i64>,
 }
 

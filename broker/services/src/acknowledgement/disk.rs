@@ -1,6 +1,6 @@
 //! How much traffic a broker may put into its journals without overloading the disks of their members.
 
-/// That of Azure's Standard SSD, the slowest default disk of the Terraform modules.
+/// The throughput of Azure's Standard SSD, the slowest default disk of the Terraform modules.
 const DISK_BYTES_PER_SECOND: f64 = 60e6;
 /// The other half of a disk is left for preallocation, for padding to whole blocks, and for the time until a topic has switched.
 const JOURNAL_SHARE: f64 = 0.5;

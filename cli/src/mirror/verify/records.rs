@@ -93,7 +93,7 @@ pub(super) trait Records {
 pub(super) struct Fingerprint {
     offset: i64,
     key_hash: u128,
-    /// Of timestamp, value and headers.
+    /// Covers the timestamp, the value and the headers.
     content_hash: u64,
     is_tombstone: bool,
 }
