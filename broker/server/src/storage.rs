@@ -3,7 +3,7 @@
 
 use std::io;
 use std::num::NonZeroU64;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -24,7 +24,7 @@ use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::remembered_defaults;
 use lockgate_store_disk::{LocalSettings, LocalStore};
 use lockgate_trust as trust;
-use lockgate_trust::{ClusterTrust, TrustError};
+use lockgate_trust::{ClusterTrust, TrustError, VolumeGate};
 use tokio_util::sync::CancellationToken;
 
 use super::forwarding::direct_address;
@@ -111,19 +111,19 @@ impl BrokerStorage {
             config.data.display()
         );
 
-        // The trust files come first, because they create the data folder with the right permissions.
-        let open_trust = || trust::open_in_folder(&config.data, certificate_names, clock.clone());
+        // The trust files come first, because they create the data folder with the right permissions. But only the store can
+        // make room for them on a full volume.
+        let gate = Arc::new(StoreGate::default());
+        let open_trust = || trust::open_behind_gate(&config.data, gate.clone(), certificate_names, clock.clone());
         let trust = match open_trust().await {
             Err(error) if is_volume_full(&error) => None,
             result => Some(result?),
         };
         let store = open_store(config, file_system, clock.clone(), metrics)?;
+        gate.store.get_or_init(|| store.clone());
         let trust = match trust {
             Some(trust) => Arc::new(trust),
-            None => {
-                store.make_room_for_small_files();
-                Arc::new(open_trust().await?)
-            }
+            None => Arc::new(open_trust().await?),
         };
 
         // The catalog is created only in an empty store. If other partitions exist without it, a restore was incomplete.
@@ -134,8 +134,6 @@ impl BrokerStorage {
         let (catalog, logs) = open_catalog(config, &trust, store.clone(), is_store_empty, clock).await?;
 
         prepare_catalog(&catalog, &trust, config).await?;
-        // The start still has to publish the broker's addresses, if they have changed.
-        store.make_room_for_small_files();
 
         let membership = Membership::single_broker(config.node_id);
         Ok(Self { trust, store, catalog, logs, membership, joined: None, log_files_bucket: None })
@@ -179,6 +177,21 @@ fn advertised_listeners(listeners: &[BoundListener], host: &str, metrics: Option
     AdvertisedListeners {
         listeners: listeners.iter().map(BoundListener::listener_address).chain(direct_addresses).collect(),
         metrics,
+    }
+}
+
+/// Lets the store account for the trust files, as soon as it is open.
+#[derive(Default)]
+struct StoreGate {
+    store: OnceLock<Arc<LocalStore>>,
+}
+
+impl VolumeGate for StoreGate {
+    fn write(&self, bytes: usize, write: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        match self.store.get() {
+            Some(store) => store.write_small_file(bytes, write),
+            None => write(),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use lockgate_common::text;
 
@@ -38,9 +39,16 @@ impl FileAccess {
     }
 }
 
-#[derive(Debug)]
+/// Decides how the free space of the data folder's volume is used.
+pub trait VolumeGate: Send + Sync {
+    /// Runs `write`, which takes `bytes`. It may repeat it after it has made room on a full volume.
+    fn write(&self, bytes: usize, write: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()>;
+}
+
 pub(super) struct TrustFolder {
     root: PathBuf,
+    /// `None` if nothing else uses the volume.
+    gate: Option<Arc<dyn VolumeGate>>,
     /// How many calls of `crash_point` succeed before the simulated crash. `None` if there is no crash.
     #[cfg(test)]
     pub(super) crash_points_left: Option<std::sync::atomic::AtomicUsize>,
@@ -50,8 +58,20 @@ impl TrustFolder {
     pub(super) fn new(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
+            gate: None,
             #[cfg(test)]
             crash_points_left: None,
+        }
+    }
+
+    pub(super) fn behind_gate(root: &Path, gate: Arc<dyn VolumeGate>) -> Self {
+        Self { gate: Some(gate), ..Self::new(root) }
+    }
+
+    fn write_through_gate(&self, bytes: usize, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        match &self.gate {
+            Some(gate) => gate.write(bytes, &mut write),
+            None => write(),
         }
     }
 
@@ -62,7 +82,8 @@ impl TrustFolder {
     /// Creates the folder if it is missing, and deletes temporary files of interrupted writes.
     pub(super) fn prepare_folder(&self, name: &str, access: FileAccess) -> Result<(), TrustError> {
         let path = self.path(name);
-        self.create_and_clean_folder(&path, access).map_err(|error| self.folder_error(&path, &error))?;
+        self.write_through_gate(0, || self.create_and_clean_folder(&path, access))
+            .map_err(|error| self.folder_error(&path, &error))?;
         self.warn_if_open(&path, access);
         Ok(())
     }
@@ -116,7 +137,8 @@ impl TrustFolder {
     /// Writes the file if it is missing. Returns the text that is there afterwards.
     pub(super) fn create(&self, name: &str, access: FileAccess, content: &str) -> Result<String, TrustError> {
         let path = self.path(name);
-        self.write_if_missing(&path, access, content).map_err(|source| TrustError::io("write", &path, source))?;
+        self.write_through_gate(content.len(), || self.write_if_missing(&path, access, content))
+            .map_err(|source| TrustError::io("write", &path, source))?;
 
         self.read(name, access)?.ok_or_else(|| {
             TrustError::io("read", &path, io::Error::new(io::ErrorKind::NotFound, "not found after it was written"))
@@ -140,11 +162,14 @@ impl TrustFolder {
         self.sync_parent(path)
     }
 
-    /// Replaces the file. Succeeds on a full volume if it has this content already.
     pub(super) fn replace(&self, name: &str, access: FileAccess, content: &str) -> Result<(), TrustError> {
         let path = self.path(name);
-        let Err(error) = self.write_and_rename(&path, access, content) else { return Ok(()) };
+        let Err(error) = self.write_through_gate(content.len(), || self.write_and_rename(&path, access, content))
+        else {
+            return Ok(());
+        };
 
+        // A volume without ballast may stay full.
         let is_volume_full = error.kind() == io::ErrorKind::StorageFull;
         if is_volume_full && fs::read(&path).is_ok_and(|stored_bytes| stored_bytes == content.as_bytes()) {
             return Ok(());
@@ -168,8 +193,11 @@ impl TrustFolder {
         file.set_permissions(Permissions::from_mode(access.file_mode()))?;
 
         self.crash_point()?;
-        file.write_all(content.as_bytes())?;
-        file.sync_all()?;
+        if let Err(error) = file.write_all(content.as_bytes()).and_then(|()| file.sync_all()) {
+            // If this fails too, the next start deletes the file.
+            _ = fs::remove_file(&temporary);
+            return Err(error);
+        }
         Ok(temporary)
     }
 

@@ -55,8 +55,11 @@ use uuid::Uuid;
 pub use authority::{CERTIFICATE_LIFE, EARLIEST_CLOCK_SECONDS, IssuedCertificate};
 use authority::{ClusterAuthority, is_cluster_authority};
 use files::FileAccess;
+pub use files::VolumeGate;
 pub use lockgate_common::names::FIRST_USERS;
-pub use opening::{open_in_bucket, open_in_folder};
+#[cfg(any(test, feature = "testing"))]
+pub use opening::open_in_folder;
+pub use opening::{open_behind_gate, open_in_bucket};
 use storage::TrustStorage;
 use users::new_password;
 

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::authority::ClusterAuthority;
 use super::authority_file::AuthorityFile;
-use super::files::FileAccess;
+use super::files::{FileAccess, TrustFolder, VolumeGate};
 use super::storage::TrustStorage;
 use super::users::read_or_create_user;
 use super::{
@@ -34,15 +34,27 @@ const MAX_HOST_NAME: usize = 253;
 
 /// Reads the trust files in the data folder, and creates missing ones. `host_names` are the host names and addresses of this
 /// broker for its certificate, in addition to the local ones.
-pub fn open_in_folder<'a>(
+pub fn open_behind_gate<'a>(
     data: &'a Path,
+    gate: Arc<dyn VolumeGate>,
     host_names: &'a [String],
     clock: Arc<dyn Clock>,
 ) -> BoxFuture<'a, Result<ClusterTrust, TrustError>> {
-    Box::pin(async move { open_storage(TrustStorage::folder(data), host_names, clock).await })
+    let storage = TrustStorage::Folder(Arc::new(TrustFolder::behind_gate(data, gate)));
+    Box::pin(open_storage(storage, host_names, clock))
 }
 
-/// Reads the trust files in the cluster's bucket, and creates missing ones, as [`open_in_folder`] does in a folder.
+/// Like [`open_behind_gate`], for a folder without a store.
+#[cfg(any(test, feature = "testing"))]
+pub async fn open_in_folder(
+    data: &Path,
+    host_names: &[String],
+    clock: Arc<dyn Clock>,
+) -> Result<ClusterTrust, TrustError> {
+    open_storage(TrustStorage::Folder(Arc::new(TrustFolder::new(data))), host_names, clock).await
+}
+
+/// Reads the trust files in the cluster's bucket, and creates missing ones, as [`open_behind_gate`] does in a folder.
 pub async fn open_in_bucket(
     bucket: &Bucket,
     host_names: &[String],

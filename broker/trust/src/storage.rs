@@ -1,7 +1,7 @@
 //! Storage of the trust files: a local folder or the cluster's bucket. In both, a file appears complete, and only one
 //! process creates it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use lockgate_bucket::Bucket;
@@ -19,10 +19,6 @@ pub(super) enum TrustStorage {
 }
 
 impl TrustStorage {
-    pub(super) fn folder(path: &Path) -> Self {
-        Self::Folder(Arc::new(TrustFolder::new(path)))
-    }
-
     pub(super) fn bucket(bucket: &Bucket) -> Self {
         Self::Bucket(TrustBucket::new(bucket.clone()))
     }

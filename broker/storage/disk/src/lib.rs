@@ -281,9 +281,10 @@ impl LocalStore {
         Ok(Arc::new(Self { shared, table: Arc::default(), threads: Mutex::new(threads), scrubber: OnceLock::new() }))
     }
 
-    /// Frees some of the ballast if the volume is full, for the small files that a start writes beside the store's. Blocks.
-    pub fn make_room_for_small_files(&self) {
-        self.shared.space.make_room();
+    /// Writes a small file beside the store's, such as a certificate. On a full volume, `write` is repeated with space from the
+    /// ballast, so each call has to write the whole file. Blocks.
+    pub fn write_small_file(&self, bytes: usize, write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        self.shared.space.write(WritePurpose::Essential, bytes as u64 + space::BLOCK_BYTES, write)
     }
 
     pub fn observe_flushes(&self, observer: impl Fn(Duration) + Send + Sync + 'static) {

@@ -38,7 +38,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The part of the reserve that only internal topics and checkpoints may use: a quarter, but at most this many bytes,
 /// which hold hundreds of thousands of offset commits. So a larger reserve helps compaction with all that was added.
 const MAX_INTERNAL_BYTES: u64 = 64 << 20;
-/// Free space that a start leaves for the small files of other crates, such as the published addresses.
+/// Free space that is enough for new folders and small files.
 const SMALL_FILES_BYTES: u64 = STEP_BYTES / 2;
 
 /// The volume counts as full when a batch of the default `max.message.bytes` no longer fits above the reserve.

@@ -187,6 +187,28 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
 }
 
 #[test]
+fn trust_files_are_written_on_a_volume_that_another_file_has_filled() -> Result<()> {
+    let Some((_folder, volume, mut broker, _)) = broker_with_reserve(32 << 20)? else { return Ok(()) };
+    let url = format!("file://{}", broker.data().display());
+    let ca_before = std::fs::read_to_string(broker.ca_path())?;
+
+    for command in ["rotate-ca begin", "rotate-ca switch", "rotate-ca finish", "rotate-password admin"] {
+        step(command);
+        take_remaining_space(volume.path())?;
+        let mut lockgate = std::process::Command::new(lockgate_harness::broker::binary("lockgate")?);
+        lockgate.args(["--cluster", &url, "cluster"]).args(command.split(' '));
+        lockgate_harness::command::stdout_of(&mut lockgate).with_context(|| broker.log_tail())?;
+    }
+    ensure!(!std::fs::read_to_string(broker.ca_path())?.contains(&ca_before), "the old CA is still published");
+
+    step("log in with the new files after a crash");
+    broker.kill()?;
+    take_remaining_space(volume.path())?;
+    broker.start_again()?;
+    log_start(&mut target(&broker)?.connect()?, TOPIC).map(drop)
+}
+
+#[test]
 fn disk_without_free_space_does_not_damage_data() -> Result<()> {
     let Some((_folder, volume, mut broker, topic)) = broker_with_reserve(0)? else { return Ok(()) };
     let target = target(&broker)?;
