@@ -39,6 +39,8 @@ pub struct Faults {
     pub missed_objects: f64,
     /// Reads work, and everything else gets 503 SlowDown.
     pub refuses_writes: bool,
+    /// Fraction of requests that get 403 AccessDenied, as they may until a new permission has reached all servers of a cloud.
+    pub denied: f64,
     /// Deletions get 403.
     pub refuses_deletes: bool,
     /// Requests that are signed with this access key id get 403, as when it has expired. The brokers of a cluster have `test`.
@@ -61,6 +63,7 @@ impl fmt::Display for Faults {
             part(self.errors, "errors"),
             part(self.lost_answers, "answers lost"),
             part(self.missed_objects, "objects missed"),
+            part(self.denied, "denied"),
             self.refuses_writes.then(|| "writes refused".to_owned()),
             self.refuses_deletes.then(|| "deletions refused".to_owned()),
             self.refused_key.map(|key| format!("key {key} refused")),
@@ -209,7 +212,7 @@ impl Shared {
         }
         let deletes =
             parts.method == Method::DELETE || parts.uri.query().is_some_and(|query| query.starts_with("delete"));
-        if faults.refuses_deletes && deletes {
+        if faults.refuses_deletes && deletes || with_probability(faults.denied) {
             return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
         }
         let reads = matches!(parts.method, Method::GET | Method::HEAD);

@@ -76,6 +76,47 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
     each_once(&kcat.read(TOPIC)?, count)
 }
 
+/// A cloud may grant a new permission for the first requests of a broker, and still deny later ones.
+#[test]
+fn running_brokers_outlast_a_permission_that_has_not_applied_everywhere() -> Result<()> {
+    let mut cluster = Cluster::start_on_store(Brokers(2), &Options::default())?;
+    cluster.settled()?;
+    let operator = Operator::of(&cluster.brokers[0])?;
+    operator.create_topic(TOPIC, Partitions(4), &[])?;
+    let kcat = cluster.kcat(&cluster.bootstrap())?;
+    let flow = SequenceProducer::start(&kcat, TOPIC)?;
+    operator.await_new_records(TOPIC, RecordCount(200))?;
+
+    step("deny a part of the requests");
+    for proxy in &cluster.proxies {
+        proxy.set(Faults { denied: 0.2, ..Faults::default() });
+    }
+    operator.await_new_records(TOPIC, RecordCount(2_000)).with_context(|| cluster.log_tails())?;
+
+    step("deny all requests");
+    for proxy in &cluster.proxies {
+        proxy.set(Faults { denied: 1.0, ..Faults::default() });
+    }
+    for broker in &cluster.brokers {
+        until_readyz_is(broker, 503, "bucket")?;
+        ensure!(broker.health("/healthz")?.0 == 200, "a broker that waits for its permission must stay healthy");
+    }
+
+    step("allow all requests");
+    for proxy in &cluster.proxies {
+        proxy.set(Faults::default());
+    }
+    for broker in &cluster.brokers {
+        until_readyz_is(broker, 200, "")?;
+    }
+    ensure!(cluster.is_running(), "a broker exited");
+    for broker in &cluster.brokers {
+        ensure!(!broker.log_text().contains("damaged"), "a denial was taken for damage: {}", broker.log_tail());
+    }
+    let count = flow.finish()?;
+    each_once(&kcat.read(TOPIC)?, count)
+}
+
 #[test]
 #[ignore = "eleven minutes: make test-long"]
 fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
