@@ -2,6 +2,7 @@
 
 mod acknowledgement;
 mod catch_up;
+mod command_answers;
 mod coordinators;
 mod dead_letter_config;
 mod deleted_topics;

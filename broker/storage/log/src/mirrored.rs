@@ -228,3 +228,21 @@ impl LogContent {
 fn has_only_gap(handle: &PartitionHandle) -> bool {
     handle.store.segments().iter().map(|segment| segment.bytes).sum::<u64>() <= HEADER_LEN as u64
 }
+
+#[cfg(test)]
+mod tests {
+    use lockgate_common::tasks::testing::lets_other_tasks_run;
+
+    use super::*;
+    use crate::codec::Codec;
+    use crate::testing::{NOW, batch_of, record};
+
+    #[test]
+    fn small_batch_is_decompressed_off_the_worker() {
+        let batch = batch_of(&[record("key", &"0".repeat(1 << 20), NOW)], Codec::Zstd, |_| {});
+        let is_compacted = true;
+        assert!(lets_other_tasks_run(move || {
+            prepare_without_stalling(&batch, 0..1, is_compacted).expect("a valid batch");
+        }));
+    }
+}

@@ -141,6 +141,14 @@ mod tests {
     }
 
     #[test]
+    fn batch_beyond_the_ordinary_ratio_is_validated_off_the_worker() {
+        let batch = batch(&"0".repeat(INLINE_DECOMPRESSION_BYTES * ORDINARY_COMPRESSION_RATIO), Codec::Zstd);
+        assert!(lockgate_common::tasks::testing::lets_other_tasks_run(move || {
+            validate_without_stalling(&batch, &LogConfig::default(), NOW).expect("a valid batch");
+        }));
+    }
+
+    #[test]
     fn full_queue_refuses_with_an_error_that_producers_retry() {
         let queue = ExpansionQueue::new(1, 1);
         let (end, may_end) = mpsc::channel();

@@ -1,8 +1,10 @@
+use lockgate_common::tasks::testing::lets_other_tasks_run;
 use lockgate_log::codec::{Codec, compress};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::*;
+use crate::fetch::stop::each_record;
 use crate::fetch::{BatchError, BatchKind, SourceBatches};
 
 type AbortedTransaction = (i64, i64);
@@ -145,6 +147,26 @@ fn messages_of_old_formats_become_batches_with_the_same_records() {
             );
         }
     }
+}
+
+#[test]
+fn compressed_message_of_an_old_format_is_converted_off_the_worker() {
+    let format = 1;
+    let is_append_time = false;
+    let messages = old_messages(format, Attributes::new(Codec::Gzip, is_append_time));
+    assert!(lets_other_tasks_run(move || {
+        SourceBatches::new(&messages, [], 11..20).next().expect("a batch").expect("it is valid");
+    }));
+}
+
+#[test]
+fn timestamps_of_a_compressed_batch_are_read_off_the_worker() {
+    let records = [lockgate_log::testing::record("key", "value", NOW)];
+    let bytes = lockgate_log::testing::batch_of(&records, Codec::Zstd, |_| {});
+    assert!(lets_other_tasks_run(move || {
+        let batch = SourceBatches::new(&bytes, [], 0..1).next().expect("a batch").expect("it is valid");
+        each_record(&batch, |_, timestamp| assert_eq!(timestamp, NOW)).expect("its records are valid");
+    }));
 }
 
 #[test]
