@@ -226,9 +226,9 @@ test-pipelines: $(TERRAFORM_VERSIONS)/opentofu-1.11.5.done $(TERRAFORM_VERSIONS)
 	scripts/static target/static/lockgate $(WORKSPACE) --bin lockgate --example manual
 	scripts/test-pipelines target/static/lockgate $(TERRAFORM_VERSIONS)
 
-# Other targets that rustup has installed.
+# Other targets that rustup has installed. `make check-macos` adds one that Linux cannot link.
 HOST := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
-OTHER_TARGETS ?= $(filter-out $(HOST) %-musl,$(shell rustup target list --installed 2>/dev/null))
+OTHER_TARGETS ?= $(filter-out $(HOST) %-musl $(if $(findstring linux,$(HOST)),%-apple-darwin),$(shell rustup target list --installed 2>/dev/null))
 
 # Writes manual pages and shell completions. It is not shipped, so the dev profile is enough.
 MANUAL := target/debug/examples/manual
