@@ -19,4 +19,5 @@ pub(crate) const FORWARD_DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The interval at which a broker checks that it can forward to the others, and that the target of a connection is still there.
 pub(crate) const FORWARD_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Empty pipes that are kept for the next bytes to forward.
+#[cfg(target_os = "linux")]
 pub(crate) const IDLE_PIPES: usize = 16;
