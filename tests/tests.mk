@@ -470,18 +470,19 @@ provider-size: requirements-terraform ## Measure the Terraform provider with 10,
 
 # Seconds for each fuzz target.
 FUZZ_SECONDS ?= 60
-# `none` shortens the build.
+# `none` shortens the build, and needs no nightly compiler.
 FUZZ_SANITIZER ?= address
+FUZZ = cargo$(if $(filter none,$(FUZZ_SANITIZER)),, +nightly) fuzz
 FUZZ_OPTIONS = --fuzz-dir fuzz --sanitizer $(FUZZ_SANITIZER)
 FUZZ_TARGETS ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 
 # Unless targets are selected, one build of all of them comes first, which uses all cores.
 .PHONY: fuzz
-fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each, needs the nightly compiler
+fuzz: ## Feed random input to all parsers; FUZZ_SECONDS=60 for each; the sanitizer needs a current nightly compiler
 	@command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
-	$(if $(filter file,$(origin FUZZ_TARGETS)),cargo +nightly fuzz build $(FUZZ_OPTIONS))
+	$(if $(filter file,$(origin FUZZ_TARGETS)),$(FUZZ) build $(FUZZ_OPTIONS))
 	for target in $(FUZZ_TARGETS); do \
-		cargo +nightly fuzz run $(FUZZ_OPTIONS) $$target -- -max_total_time=$(FUZZ_SECONDS) -rss_limit_mb=2048 -max_len=4096 || exit 1; \
+		$(FUZZ) run $(FUZZ_OPTIONS) $$target -- -max_total_time=$(FUZZ_SECONDS) -rss_limit_mb=2048 -max_len=4096 || exit 1; \
 	done
 
 # Test machines with systemd, and Ansible to configure them.

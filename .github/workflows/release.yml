@@ -111,7 +111,6 @@ jobs:
         run: |
           rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
           rustup component add clippy rustfmt
-          rustup toolchain install nightly
       - name: Run the suite
         run: |
           git config --global --add safe.directory "$PWD"
