@@ -2,12 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
-use std::time::Duration;
 
 use askama::Template;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_client::admin::{ConfigEntry, ConfigResource, ConfigSource, OffsetSpec, TopicPartition};
-use lockgate_common::duration;
+use lockgate_client::typed;
 use lockgate_services::acknowledgement::advice::Advice;
 
 use super::Page;
@@ -281,11 +280,9 @@ fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {
 }
 
 fn with_unit(name: &str, value: &str) -> String {
-    match value.parse() {
-        Ok(i64::MAX) => "unlimited".to_owned(),
-        Ok(-1) if name.starts_with("retention.") => "unlimited".to_owned(),
-        Ok(ms @ 0..) if name.ends_with(".ms") => duration::format(Duration::from_millis(ms as u64)),
-        Ok(size @ 0..) if name.ends_with(".bytes") => bytes(size as f64),
-        _ => value.to_owned(),
+    // This includes counts such as `flush.messages`, which have no unit.
+    if value.parse() == Ok(i64::MAX) {
+        return "unlimited".to_owned();
     }
+    typed::with_unit(name, value).unwrap_or_else(|| value.to_owned())
 }

@@ -100,18 +100,26 @@ pub fn rate(key: &str, typed: &str) -> Result<f64, UnitError> {
 
 /// The value of a config or quota for a preview, such as `3d (259200000)`. One without a unit stays as it is.
 pub fn shown_value(key: &str, value: &str) -> String {
-    let (Some(unit), Ok(number)) = (Unit::of(key), value.parse::<i64>()) else { return value.to_owned() };
-    if number == i64::MAX || number == unlimited(key) {
-        return format!("{UNLIMITED} ({value})");
+    match with_unit(key, value) {
+        Some(with_unit) => format!("{with_unit} ({value})"),
+        None => value.to_owned(),
     }
-    let Ok(number) = u64::try_from(number) else { return value.to_owned() };
+}
 
-    let with_unit = match unit {
+/// The value of a config or quota as people type it, such as `3d`, if it has a unit.
+pub fn with_unit(key: &str, value: &str) -> Option<String> {
+    let unit = Unit::of(key)?;
+    let number = value.parse::<i64>().ok()?;
+    if number == i64::MAX || number == unlimited(key) {
+        return Some(UNLIMITED.to_owned());
+    }
+
+    let number = u64::try_from(number).ok()?;
+    Some(match unit {
         Unit::Milliseconds => duration::format(Duration::from_millis(number)),
         Unit::Bytes => display::bytes(number as f64),
         Unit::BytesPerSecond => format!("{}/s", display::bytes(number as f64)),
-    };
-    format!("{with_unit} ({value})")
+    })
 }
 
 fn milliseconds(text: &str) -> Result<i64, UnitError> {
