@@ -16,6 +16,8 @@ use super::background::flush_partitions;
 use super::{BackgroundFlush, WAL_FOLDER, WalSettings};
 
 const WAL: WalSettings = WalSettings { segment_bytes: 32 << 10, flushes_before_creation: 0 };
+/// These and one more fit into a segment. A full one starts a background flush, which could take the failure that a test injects.
+const FITTING_ENTRIES: Offset = 7;
 
 fn start(disk: &FaultFs) -> Arc<LocalStore> {
     let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes: 0 };
@@ -40,13 +42,13 @@ async fn records_that_only_the_log_has_survive_a_failed_flush_of_their_file() {
     let disk = FaultFs::new(1 << 30);
     let store = start(&disk);
     let (id, (handle, _)) = created(&store, 1 << 20).await;
-    let all = fill(&*handle, 0..10).await;
+    let all = fill(&*handle, 0..FITTING_ENTRIES).await;
     // A checkpoint flushes the partition's file, which loses what was not written yet.
     disk.fail_syncs(1);
-    handle.checkpoint(10, vec![]).await.expect_err("the flush fails");
+    handle.checkpoint(FITTING_ENTRIES, vec![]).await.expect_err("the flush fails");
     let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened again");
-    assert_eq!(loaded.end, 10);
-    assert!(read_all(&*handle, 0, 10, 1 << 20).await == all, "other bytes");
+    assert_eq!(loaded.end, FITTING_ENTRIES);
+    assert!(read_all(&*handle, 0, FITTING_ENTRIES, 1 << 20).await == all, "other bytes");
 }
 
 #[tokio::test]
@@ -54,16 +56,17 @@ async fn failed_log_is_not_used_again_and_records_stay() {
     let disk = FaultFs::new(1 << 30);
     let store = start(&disk);
     let (id, (handle, _)) = created(&store, 1 << 20).await;
-    let mut all = fill(&*handle, 0..10).await;
+    let mut all = fill(&*handle, 0..FITTING_ENTRIES).await;
     disk.fail_syncs(1);
-    append(&*handle, &batch(10, 1, 10, 100), FlushTiming::Now).expect("appended");
+    let failing_batch = batch(FITTING_ENTRIES, 1, FITTING_ENTRIES, 100);
+    append(&*handle, &failing_batch, FlushTiming::Now).expect("appended");
     handle.flush();
     let mut durable = handle.durable_end();
     let failed = durable.wait_for(|durable| durable.failed.is_some()).await.expect("the handle is there").clone();
-    assert_eq!(failed.end, 10);
+    assert_eq!(failed.end, FITTING_ENTRIES);
     let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened again");
-    if loaded.end == 11 {
-        all.extend_from_slice(&batch(10, 1, 10, 100));
+    if loaded.end > FITTING_ENTRIES {
+        all.extend_from_slice(&failing_batch);
     }
     all.extend(fill(&*handle, loaded.end..20).await);
     assert!(store.shared.wal.state.lock().disabled);
@@ -120,8 +123,7 @@ async fn replay_restores_bytes_lost_from_real_files() {
         || LocalStore::open_with_wal(settings(&folder), Some(WAL), Arc::new(RealFs), Arc::new(ManualClock::at(0)));
     let store = open().expect("started");
     let (id, (handle, _)) = created(&store, 1 << 20).await;
-    // One segment has space for these.
-    let all = fill(&*handle, 0..7).await;
+    let all = fill(&*handle, 0..FITTING_ENTRIES).await;
     drop((handle, store));
     let data = settings(&folder).path;
     let segment = file_path(&data.join("partitions").join(folder_name(id)), 0, LOG_EXTENSION);
@@ -134,8 +136,8 @@ async fn replay_restores_bytes_lost_from_real_files() {
         }
     };
     let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
-    assert_eq!(loaded.end, 7);
-    assert!(read_all(&*handle, 0, 7, 1 << 20).await == all, "other bytes");
+    assert_eq!(loaded.end, FITTING_ENTRIES);
+    assert!(read_all(&*handle, 0, FITTING_ENTRIES, 1 << 20).await == all, "other bytes");
 }
 
 async fn wait_until(what: &str, condition: impl Fn() -> bool) {
