@@ -31,7 +31,8 @@ LIBRDKAFKA = {
 CODEC_RECORDS = 200
 GAP_RECORDS = 10
 IDEMPOTENT_RECORDS = 300
-IDEMPOTENT_PAUSE = 0.008
+# The records have to outlast several cuts, also where a login takes a second.
+IDEMPOTENT_PAUSE = 0.02
 DEADLINE = 40.0
 
 

@@ -15,6 +15,8 @@ const KAFKA_VERSION: &str = "4.3.0";
 
 /// Longest time for one test.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The first start of pytest compiles all modules, while other tests use the machine.
+const COLLECTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// The unpacked suite, and a Python that can run it.
 pub struct KafkaPython {
@@ -64,7 +66,8 @@ impl Suite for KafkaPython {
         let output = output_folder(self.name())?.join("tests.log");
         let mut command = self.pytest(None)?;
         command.args(["--collect-only", "test/integration"]);
-        let ended = process::run(&mut command, Duration::from_secs(60), &output)?;
+        let ended = process::run(&mut command, COLLECTION_LIMIT, &output)?;
+        ensure!(ended.status.is_some(), "pytest has not listed its tests after {COLLECTION_LIMIT:?}");
         let names = ended.output.lines().filter_map(|line| line.strip_prefix("test/integration/")).map(str::to_owned);
         let tests: Vec<String> = names.collect();
         ensure!(!tests.is_empty(), "pytest finds no tests\n{}", ended.output);
