@@ -10,7 +10,7 @@ BUILD_RELEASE := $(CARGO) build --release $(WORKSPACE)
 BUILD_DIST := $(CARGO) build --release --locked
 NEXTEST := $(CARGO) nextest run --workspace --locked
 NEXTEST_WITH_TOTALS := LOCKGATE_CHECK_NEEDS=1 scripts/test-totals target/nextest/totals/junit.xml $(NEXTEST) --profile totals
-# The tests of `make test`; `make test-rest` runs all others. In tests/e2e/needs.txt these may need only `venv` and `providers`.
+# The tests of `make test`. In tests/e2e/needs.txt these may need only `venv` and `providers`.
 EVERYDAY_TESTS := not binary(e2e) \
 	| test(/^security::access::/) \
 	| test(=clients::libraries::confluent_kafka) \
@@ -19,6 +19,16 @@ EVERYDAY_TESTS := not binary(e2e) \
 	| test(/^provider::topic::/) \
 	| test(/^deployment::modules::/) \
 	| test(/^released::format::/)
+# The tests of `make test-slow`, which CI has no time for. `make test-rest` runs those that are in neither list.
+SLOW_TESTS := binary(e2e) & ( \
+	test(/^(cluster::faults|incidents::healthy|bench::failover|console::pages_work)/) \
+	| test(/^compatibility::(conformance::|tools::tools_print)/) \
+	| test(/^mirror_maker::/) \
+	| test(/^provider::(interrupted_apply::|company::|size::plan_of_many|examples::every_example_applies)/) \
+	| test(/^broker::hostile::(malformed_frames|thousands_of_idle)/) \
+	| test(/^clients::(streams::streams_group_counts|java::client_certificate|libraries::java_3_9)/) \
+	| test(/^security::company_pki::brokers_trust/) \
+	| test(/^schema_registry::topic::ten_thousand/))
 
 # Programs in Rust, as .cache/NAME/VERSION/bin/NAME.
 NEXTEST_BIN := .cache/cargo-nextest/0.9.132/bin/cargo-nextest
@@ -72,7 +82,7 @@ everyday-install: $(NEXTEST_BIN) need-venv timed-providers
 
 # The packages come first, because some unit tests skip what is not installed.
 .PHONY: test-all
-test-all: requirements ## Run all that CI checks: make test, the other end-to-end tests and the linters; installs system packages
+test-all: requirements ## Run all that CI checks: make test, most other end-to-end tests and the linters; installs system packages
 	@$(MAKE) lint-fast
 	@$(MAKE) test
 	@$(MAKE) test-rest
@@ -84,9 +94,14 @@ RUST_LINTS := $(if $(filter clippy-driver,$(RUSTC_WORKSPACE_WRAPPER)),build,chec
 test-rest: requirements ## Run what make test-all adds to make lint-fast and make test
 	@scripts/timed "the rest: install and lint" $(MAKE) -j2 timed-$(RUST_LINTS) test-clients-install
 	@$(BUILD)
-	@scripts/timed "the rest: Rust tests" env $(NEXTEST_WITH_TOTALS) -E 'not ($(EVERYDAY_TESTS))'
+	@scripts/timed "the rest: Rust tests" env $(NEXTEST_WITH_TOTALS) -E 'not ($(EVERYDAY_TESTS) | $(SLOW_TESTS))'
 	@scripts/timed "the rest: other tests" $(MAKE) -j3 --output-sync=recurse MODULE_TESTS=rest \
 		$(addprefix timed-,test-terraform test-cloud-folder test-team test-container test-up test-azure test-s3 test-permissions lint-tests lint-rustdoc)
+
+.PHONY: test-slow
+test-slow: $(NEXTEST_BIN) test-deps conformance-deps providers ## Run the end-to-end tests that make test-all leaves out, such as random faults and the console in a browser
+	$(BUILD)
+	@$(NEXTEST_WITH_TOTALS) -E '$(SLOW_TESTS)'
 
 # The caches of Maven and npm do not support concurrent use, so their users run in sequence. Code of other projects is not linted.
 test-clients-install lint-fast: export RUSTC_WORKSPACE_WRAPPER :=

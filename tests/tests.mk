@@ -42,7 +42,7 @@ requirements-%:
 	@scripts/requirements $*
 
 .PHONY: test-deps
-test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client $(TEST_CACHE)/franz_go_steps $(TEST_CACHE)/kafka_go_client java-deps streams-deps conformance-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
+test-deps: requirements $(TEST_CACHE)/venv.done $(TEST_CACHE)/node.done $(TEST_CACHE)/sarama_client $(TEST_CACHE)/franz_go_steps $(TEST_CACHE)/kafka_go_client java-deps streams-deps kafka-deps tools-deps mirror-deps serializer-deps $(TEST_CACHE)/browser.done
 
 # What tests/e2e/needs.txt names: the first part of a path in .cache, or a part of scripts/requirements.
 need-ansible: $(TEST_CACHE)/ansible/done ;
@@ -369,7 +369,7 @@ simulate: ## Test the cluster's logic with simulated time and networks, 10,000 s
 
 .PHONY: test-seeds
 test-seeds: LONGER = 4
-test-seeds: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done ## Run the slowest random tests of make test-all with LONGER=4 times their seeds, and count the bytes of merges
+test-seeds: $(NEXTEST_BIN) $(TEST_CACHE)/venv.done ## Run the slowest random tests with LONGER=4 times their seeds, and count the bytes of merges
 	$(BUILD)
 	$(THREE_AT_ONCE) LOCKGATE_LONGER=$(LONGER) $(NEXTEST) --profile long --run-ignored all \
 		-E 'test(/^crash_tests::|random_schedules|simulation::scenarios::|^cluster::faults::|^bench::scaled_down/)'
@@ -379,8 +379,8 @@ simulate-shards: ## Test real shards in simulated time with faults and damaged o
 	LOCKGATE_SEEDS=$${LOCKGATE_SEEDS:-10000} $(CARGO) test --locked --profile simulation --package lockgate-store-bucket --lib -- simulation:: --skip ::simulation::
 
 SEEDS ?= $(NEW_SEED)-$(shell expr $(NEW_SEED) + 19)
-# Number of parallel runs; they mostly wait. SIDE_BY_SIDE is its former name.
-JOBS ?= $(or $(SIDE_BY_SIDE),3)
+# Number of parallel runs; they mostly wait.
+JOBS ?= 3
 
 .PHONY: faults
 faults: $(TEST_CACHE)/venv.done requirements-faults ## Test a cluster under load with random faults, moves and changing numbers of brokers; 20 new seeds, SEEDS=1-200, or one; JOURNAL=1 for `cluster.acknowledge = "journal"` in all seeds, not only the even ones
@@ -608,9 +608,7 @@ lint-packer: $(ANSIBLE)/done requirements-packer ## Validate the Packer template
 SUITES := $(TEST_CACHE)/conformance
 SUITE_FILES := tests/conformance
 KAFKA_PYTHON_VERSION := 3.0.13
-# For librdkafka's `configure`; .ci/run sets this. They are part of a file name, so that benchmarks get an optimized build afterwards.
-LIBRDKAFKA_FLAGS ?=
-LIBRDKAFKA := $(SUITES)/librdkafka$(subst $() ,,$(LIBRDKAFKA_FLAGS)).done
+LIBRDKAFKA := $(SUITES)/librdkafka.done
 # Most of their tests wait for timeouts, so several run at once.
 CONFORMANCE = target/debug/suite conformance --jobs $(JOBS)
 
@@ -641,10 +639,10 @@ conformance-deps: $(LIBRDKAFKA) $(SUITES)/kafka-python.done kafka-deps
 # would build it too. Without the flag, GCC 15 and later refuse RapidJSON 1.1.0, and `configure` silently leaves out four tests.
 $(LIBRDKAFKA): $(SUITE_FILES)/librdkafka/Cargo.lock | requirements-suites
 	@mkdir -p $(SUITES)
-	rm -rf $(SUITES)/crates $(SUITES)/librdkafka*.done
+	rm -rf $(SUITES)/crates
 	cd $(SUITE_FILES)/librdkafka && $(CARGO) vendor --locked --quiet $(CURDIR)/$(SUITES)/crates >/dev/null
 	cd $(SUITES)/crates/rdkafka-sys/librdkafka && { ./configure --disable-gssapi --disable-curl \
-		--CXXFLAGS=-Wno-template-body $(LIBRDKAFKA_FLAGS) && grep '^WITH_RAPIDJSON=.y' Makefile.config && \
+		--CXXFLAGS=-Wno-template-body && grep '^WITH_RAPIDJSON=.y' Makefile.config && \
 		MAKEFLAGS= make -j2 libs && MAKEFLAGS= make -C tests -j2 test-runner; } >$(CURDIR)/$(SUITES)/librdkafka.log 2>&1 || \
 		{ tail -n 20 $(CURDIR)/$(SUITES)/librdkafka.log >&2; exit 1; }
 	@touch $@

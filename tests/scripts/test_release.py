@@ -119,7 +119,7 @@ class SuitesTest(Repository):
 
     def test_names_select_suites_and_targets(self) -> None:
         started = self.expect(0, "| machines | lab | passed |", "basics", "lab", "--without", "advisories")
-        self.assertEqual(started, ["test-all", "check-macos", "lab"])
+        self.assertEqual(started, ["test-all", "test-slow", "check-macos", "lab"])
 
     def test_unknown_name_runs_nothing(self) -> None:
         self.assertEqual(self.expect(1, "The suites are: basics", "lab", "cloud"), [])

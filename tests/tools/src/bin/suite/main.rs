@@ -1,4 +1,4 @@
-//! The test suites that take too long for `make test-all`, which runs a part of each.
+//! The long test suites. The end-to-end tests run a part of each.
 
 mod conformance;
 mod differential;

@@ -39,5 +39,5 @@ pub const ALL: &[Scenario] = &[
     Scenario { name: "streams-groups", play: streams_groups::lifecycle },
 ];
 
-/// The scenarios of `make test-all`.
+/// The scenarios of `make test-slow`.
 pub const SHORT: &[&str] = &["topics", "topic-configs", "groups-deleted", "transactions"];
