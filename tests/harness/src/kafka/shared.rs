@@ -1,5 +1,5 @@
 //! One Apache Kafka for all tests of a run, because each start takes many seconds of CPU time. The tests take turns
-//! through a file lock, and each finds it without topics, ACLs, users and quotas.
+//! through a file lock, and each finds it without topics, ACLs, users, quotas and configs of groups.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -8,7 +8,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use lockgate_client::admin::{AclFilter, AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch};
+use lockgate_client::admin::{
+    AclFilter, AlterMode, Alteration, ConfigChange, ConfigResource, ConfigSource, QuotaAlteration, QuotaEntity,
+    QuotaMatch,
+};
 
 use super::{Kafka, KafkaOptions, Ownership, Ports, QUICK_JVM, java, server};
 use crate::operator::Operator;
@@ -144,5 +147,22 @@ async fn delete_all(operator: &Operator) -> Result<usize> {
         let changes = quota.values.keys().map(|key| (key.clone(), None)).collect();
         admin.alter_quotas(&[QuotaAlteration { entity: quota.entity.clone(), changes }], AlterMode::Apply).await?;
     }
-    Ok(topics.len() + acls.len() + users.len() + quotas.len())
+
+    let group_configs = delete_group_configs(operator).await?;
+    Ok(topics.len() + acls.len() + users.len() + quotas.len() + group_configs)
+}
+
+/// Returns how many there were. They outlast their groups.
+async fn delete_group_configs(operator: &Operator) -> Result<usize> {
+    let admin = operator.admin();
+    let mut count = 0;
+    for group in admin.list_configured_groups().await? {
+        for (resource, entries) in admin.describe_configs(&[ConfigResource::Group(group)]).await? {
+            let own_entries = entries?.into_iter().filter(|entry| entry.source == ConfigSource::Group);
+            let changes: Vec<_> = own_entries.map(|entry| (entry.name, ConfigChange::Delete)).collect();
+            count += changes.len();
+            admin.alter_configs(&[Alteration { resource, changes }], AlterMode::Apply).await?;
+        }
+    }
+    Ok(count)
 }
