@@ -7,7 +7,7 @@ use lockgate_tools::conformance::kafka_python::KafkaPython;
 use lockgate_tools::conformance::librdkafka::{GroupProtocol, Librdkafka};
 use lockgate_tools::conformance::{Selection, Suite, is_match, list_path, run_and_check};
 
-/// Quick tests of librdkafka, over produce, fetch, groups, offsets and administration. `0001_multiobj` gives a client only a second.
+/// Quick tests of librdkafka, over produce, fetch, groups, offsets and administration. `0001_multiobj` is left out: it fails after one second.
 const LIBRDKAFKA: &[&str] = &[
     "0002_unkpart",
     "0012_produce_consume",
