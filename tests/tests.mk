@@ -786,7 +786,7 @@ bench-kafka-write: ## Run bench-kafka, and write its table
 	scripts/figures
 
 .PHONY: bench-write
-bench-write: ## Measure all figures of the README and the manual, and write their tables; takes up to two hours, needs root, and continues an interrupted run
+bench-write: ## Measure all figures of the README and the manual, and write their tables; takes two and a half hours, needs root, and continues an interrupted run
 	@scripts/bench-write
 
 .PHONY: differential
