@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use lockgate_cluster::runtime::ClusterObserver;
-use lockgate_common::ticks::sleep_about;
+use lockgate_common::ticks::{SLOW_TICK, sleep_about};
 use lockgate_extensions::BrokerProblem;
 use lockgate_monitoring::metrics::LogLimiter;
 use lockgate_store_bucket::requests::RequestKind;
@@ -15,7 +15,7 @@ use super::observer::{ServerObserver, StartStage};
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Only brokers in a cluster have urgent problems, so a single broker checks less often.
-const SINGLE_BROKER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const SINGLE_BROKER_CHECK_INTERVAL: Duration = SLOW_TICK;
 const LOG_INTERVAL_PER_PROBLEM: Duration = Duration::from_secs(3_600);
 const MAX_PROBLEMS_PER_LOG_INTERVAL: usize = 32;
 /// Interval between two summaries of failed requests to the bucket. Each summary also probes the bucket. The interval has to be

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use lockgate_common::ticks::{SLOW_TICK, TICK, sleep_about};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -19,9 +20,9 @@ use super::partition::{MaintenanceState, Partition, ReopenBackoff};
 use crate::store::StoreError;
 
 /// How often the task looks for failed handles. A request that meets one wakes the task at once.
-const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// With many partitions, the interval grows to this time for each of them, so that an idle broker stays idle.
-const FAILURE_CHECK_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
+const FAILURE_CHECK_INTERVAL: Duration = SLOW_TICK;
+/// With more partitions than this, the task waits for several intervals, so that an idle broker stays idle.
+const PARTITIONS_PER_FAILURE_CHECK_INTERVAL: usize = 8_000;
 const MAX_CHECKPOINT_INTERVAL_MS: u64 = 60_000;
 /// Partitions on a bucket whose retention or checkpoints run at the same time.
 const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
@@ -56,7 +57,7 @@ impl LogManager {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.failure_signal.notified() => {}
-                () = tokio::time::sleep(pause) => {}
+                () = sleep_about(pause) => {}
             }
         }
     }
@@ -64,7 +65,8 @@ impl LogManager {
     /// Visits each partition that needs reopening, and returns the pause until the next check.
     async fn reopen_once(&self, stop: &CancellationToken) -> Duration {
         let partitions = self.all_partitions();
-        let idle_pause = FAILURE_CHECK_INTERVAL.max(FAILURE_CHECK_INTERVAL_PER_PARTITION * partitions.len() as u32);
+        let intervals = partitions.len().div_ceil(PARTITIONS_PER_FAILURE_CHECK_INTERVAL).max(1);
+        let idle_pause = FAILURE_CHECK_INTERVAL * intervals as u32;
 
         let mut has_found_failure = false;
         for partition in partitions {
@@ -75,7 +77,7 @@ impl LogManager {
         }
 
         // An attempt may have failed or been put off, so look again soon.
-        if has_found_failure { Backoff::FIRST } else { idle_pause }
+        if has_found_failure { TICK } else { idle_pause }
     }
 
     async fn maintain_partitions(&self, interval: Duration, is_paused: &IsPaused, stop: &CancellationToken) {

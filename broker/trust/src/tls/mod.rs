@@ -29,7 +29,7 @@ use lockgate_common::clock::Clock;
 use lockgate_common::listeners::ListenerTrust;
 use lockgate_common::pem;
 use lockgate_common::pem::PemError;
-use lockgate_common::ticks::sleep_about;
+use lockgate_common::ticks::{SLOW_TICK, sleep_about};
 use lockgate_common::{crypto, text};
 use lockgate_config::{ClientCertificates, ListenerSettings, TlsVersion};
 use parking_lot::Mutex;
@@ -50,7 +50,7 @@ use client_files::ClientFiles;
 use revocation::Revocations;
 
 /// Interval between checks of certificate files and of the broker's own certificate.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
+const RELOAD_INTERVAL: Duration = SLOW_TICK;
 /// Delay before the next attempt after a failed renewal (milliseconds).
 const RETRY_DELAY_MS: i64 = 60_000;
 
