@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use lockgate_common::ticks::{SLOW_TICK, sleep_about};
 use lockgate_config::ListenerSettings;
 use lockgate_extensions::BrokerProblem;
 use lockgate_trust::EARLIEST_CLOCK_SECONDS;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::observer::ServerObserver;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = SLOW_TICK;
 const LOG_INTERVAL_PER_LISTENER: Duration = Duration::from_secs(3_600);
 /// It leaves an operator time to replace a certificate file.
 const WARNING_BEFORE_EXPIRY_MS: i64 = 7 * 86_400_000;
@@ -128,7 +129,7 @@ impl ServerObserver {
                 }
                 None => logged_at = None,
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            sleep_about(CHECK_INTERVAL).await;
         }
     }
 

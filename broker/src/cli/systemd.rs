@@ -3,14 +3,15 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use lockgate_common::ticks::{SLOW_TICK, sleep_about};
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the status is refreshed while the broker is not ready.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of a ready broker is longer, so that an idle broker seldom wakes.
-const READY_STATUS_INTERVAL: Duration = Duration::from_secs(4);
+const READY_STATUS_INTERVAL: Duration = SLOW_TICK;
 /// How often the watchdog is notified within its timeout, so that one late notification causes no restart.
 const NOTIFICATIONS_PER_TIMEOUT: u32 = 3;
 
@@ -53,7 +54,7 @@ pub(super) async fn report_status(not_ready: impl Fn() -> Option<String>) -> Inf
             send(&[NotifyState::Status(&status)]);
             last_status = status;
         }
-        sleep(if last_status == "ready" { READY_STATUS_INTERVAL } else { STATUS_INTERVAL }).await;
+        sleep_about(if last_status == "ready" { READY_STATUS_INTERVAL } else { STATUS_INTERVAL }).await;
     }
 }
 

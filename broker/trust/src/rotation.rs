@@ -25,7 +25,7 @@ use super::opening::parse_signing_authority;
 use super::storage::TrustStorage;
 use super::{AUTHORITY_FILE, CA_BUNDLE, ClusterTrust, TrustError, signed_authority};
 
-/// Time after which a single broker uses a changed authority. It reads the file every 3 s.
+/// Time after which a single broker uses a changed authority. It reads the file every 2 s.
 const SINGLE_BROKER_DELAY_MS: i64 = 10_000;
 
 /// For this long after a switch, repeating the switch succeeds without effect even if the rotation has finished.

@@ -17,8 +17,10 @@ mod subject;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
@@ -29,7 +31,6 @@ use lockgate_common::clock::Clock;
 use lockgate_common::listeners::ListenerTrust;
 use lockgate_common::pem;
 use lockgate_common::pem::PemError;
-use lockgate_common::ticks::{SLOW_TICK, sleep_about};
 use lockgate_common::{crypto, text};
 use lockgate_config::{ClientCertificates, ListenerSettings, TlsVersion};
 use parking_lot::Mutex;
@@ -49,8 +50,9 @@ pub use subject::subject_rfc2253;
 use client_files::ClientFiles;
 use revocation::Revocations;
 
-/// Interval between checks of certificate files and of the broker's own certificate.
-const RELOAD_INTERVAL: Duration = SLOW_TICK;
+/// Interval between checks of certificate files and of the broker's own certificate. The manual promises that a revocation
+/// takes effect within 3 s, which includes the reload.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before the next attempt after a failed renewal (milliseconds).
 const RETRY_DELAY_MS: i64 = 60_000;
 
@@ -354,18 +356,27 @@ impl ListenerTls {
     /// Checks the certificates at regular intervals until cancelled.
     pub fn watch(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while stop.run_until_cancelled(sleep_about(RELOAD_INTERVAL)).await.is_some() {
-                let tls = self.clone();
-                match tokio::task::spawn_blocking(move || tls.reload_if_stale()).await {
-                    Ok(Ok(false)) => {}
-                    Ok(Ok(true)) => tracing::info!("certificates reloaded"),
-                    Ok(Err(error)) => {
-                        tracing::error!(%error, "certificates cannot be reloaded: keeping the last valid ones")
-                    }
-                    Err(error) => tracing::error!(%error, "certificate reload interrupted: keeping the current ones"),
+            // The thread sleeps by itself, which costs an idle broker one wake-up. A timer that starts a blocking call costs eight.
+            let (keep_running, stopped) = mpsc::channel::<()>();
+            let checks = tokio::task::spawn_blocking(move || {
+                while stopped.recv_timeout(RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    self.reload_and_log();
                 }
-            }
+            });
+
+            stop.cancelled().await;
+            drop(keep_running);
+            _ = checks.await;
         })
+    }
+
+    fn reload_and_log(&self) {
+        match catch_unwind(AssertUnwindSafe(|| self.reload_if_stale())) {
+            Ok(Ok(false)) => {}
+            Ok(Ok(true)) => tracing::info!("certificates reloaded"),
+            Ok(Err(error)) => tracing::error!(%error, "certificates cannot be reloaded: keeping the last valid ones"),
+            Err(_) => tracing::error!("certificate reload interrupted: keeping the current ones"),
+        }
     }
 
     /// Whether a certificate of a client's chain is revoked.
