@@ -243,7 +243,12 @@ async fn open_catalog(
     let catalog_config = Arc::new(PartitionCatalogLog::config());
     let if_missing = if is_first_start { IfMissing::Create } else { IfMissing::Fail };
     logs.open(CATALOG_PARTITION, catalog_config, if_missing).await.with_context(|| {
-        format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
+        format!(
+            "opening the catalog, which has to be in {}/partitions/{}-{}; if it is missing, restore the whole data folder",
+            config.data.display(),
+            CATALOG_PARTITION.topic,
+            CATALOG_PARTITION.index
+        )
     })?;
 
     let catalog_log = Box::new(PartitionCatalogLog::new(logs.clone(), clock));

@@ -371,8 +371,8 @@ pub(super) fn time_left(progress: TransferProgress, elapsed: Duration) -> String
 }
 
 fn counts(CopiedObjects { objects, bytes, skipped, mended }: CopiedObjects) -> String {
-    let mib = bytes as f64 / MIB as f64;
-    let mut text = format!("{objects} objects with {mib:.1} MiB copied, {skipped} were there already");
+    let size = display::bytes(bytes as f64);
+    let mut text = format!("{objects} objects with {size} copied, {skipped} were there already");
     if mended > 0 {
         let _ = write!(text, ", {mended} damaged copies replaced");
     }
@@ -414,7 +414,8 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
 
     let verb = if options.dry_run { "Would restore" } else { "Restored" };
     let time = format_time(point.created_ms);
-    let mut text = format!("{verb} the restore point {} with {} topics, as of {time}.\n\n", point.id, report.topics);
+    let topics = display::count(report.topics, "topic");
+    let mut text = format!("{verb} the restore point {} with {topics}, as of {time}.\n\n", point.id);
     write_list(&mut text, "Topics", &topic_lines(report));
     write_list(&mut text, "Users, with their passwords of that time", &report.users);
     write_list(&mut text, "ACLs", &report.acls);

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use lockgate_common::display::count;
 use lockgate_fleet::{Change, FleetPlan, HostPlan, HostState};
 
 pub(super) fn text(plan: &FleetPlan) -> String {
@@ -115,9 +116,4 @@ fn summary_without_changes(plan: &FleetPlan) -> String {
         1 => "Nothing to change on the host.".to_owned(),
         hosts => format!("Nothing to change on {hosts} hosts."),
     }
-}
-
-/// A number with its noun: `1 host`, `2 hosts`.
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

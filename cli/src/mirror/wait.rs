@@ -13,6 +13,7 @@ use clap::{Args, ValueEnum};
 use lockgate_client::Admin;
 use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus, TopicPartition};
 use lockgate_client::time_argument::wait_time;
+use lockgate_common::display::count;
 use lockgate_common::duration;
 use tokio::time::{Instant, sleep};
 
@@ -188,7 +189,9 @@ fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_end
     }
     match source_error {
         Some(error) => Progress::Waiting(error),
-        None => Progress::Waiting(format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
+        None => {
+            Progress::Waiting(format!("the mirror is {}, with {}", mirror.state.name(), count(topics.len(), "topic")))
+        }
     }
 }
 

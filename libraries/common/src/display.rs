@@ -1,4 +1,4 @@
-//! Formats sizes, error codes and untrusted text for display.
+//! Formats sizes, counts, error codes and untrusted text for display.
 
 const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -9,6 +9,11 @@ pub fn bytes(value: f64) -> String {
     let scaled = value / 1024f64.powi(power as i32);
     let decimals = if power > 0 && scaled < 100.0 { 1 } else { 0 };
     format!("{scaled:.decimals$} {}", UNITS[power])
+}
+
+/// A number with its noun: `1 host`, `2 hosts`.
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Kafka's name of a code, such as `TOPIC_ALREADY_EXISTS`.

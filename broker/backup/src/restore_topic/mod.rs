@@ -196,6 +196,10 @@ async fn explain_absence(
         }
         searched_count += 1;
     }
+
+    if other_points.is_empty() {
+        return Ok(format!("{problem}. There is no other point; check the name and --from."));
+    }
     Ok(format!(
         "{problem}. None were found in {searched_count} of {} other points; check the name and --from.",
         other_points.len()

@@ -288,7 +288,7 @@ fn error_of_both_chains(standard_error: UrlError, terraform_error: UrlError) -> 
 fn open_folder(path: &std::path::Path) -> Result<Arc<dyn ObjectStore>, OpenError> {
     if std::fs::metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Err(OpenError::Transient(
-            "the folder does not exist; a broker creates it at its first start".to_owned(),
+            "the folder does not exist; check the path, or for a new cluster start its first broker".to_owned(),
         ));
     }
     if std::fs::read_dir(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {

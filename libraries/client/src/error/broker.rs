@@ -81,7 +81,7 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
             "The user is known but no ACL allows this; ask an admin for one (lockgate acl create). Owners find their prefixes with lockgate whoami."
         }
         ErrorCode::SecurityDisabled => "The broker has no authorizer, so it keeps no ACLs.",
-        ErrorCode::GroupIdNotFound => "There is no such group.",
+        ErrorCode::GroupIdNotFound => "Look for its name in lockgate group list.",
         ErrorCode::TransactionalIdNotFound => "There is no such transactional id, or it has expired.",
         ErrorCode::NonEmptyGroup => "The group still has members; stop its consumers first.",
         ErrorCode::UnknownTopicOrPartition => "There is no such topic or partition, or the user may not see it.",

@@ -34,7 +34,7 @@ pub enum Error {
     /// The settings are contradictory or incomplete.
     #[error("{0}")]
     Settings(String),
-    #[error("The cluster URL {:?} cannot be used: {}.", .0.url, .0.reason)]
+    #[error("The URL {:?} cannot be used: {}.", .0.url, .0.reason)]
     ClusterUrl(#[from] UrlError),
     /// A file, or an object under the cluster URL, does not exist.
     #[error("There is no {what} at {place}: {hint}.")]

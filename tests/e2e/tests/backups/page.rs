@@ -51,6 +51,7 @@ fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
     step("create a restore point");
     let as_alice = alice(&cluster.brokers[0]);
     prompt.fails("lockgate backup restore --to file://$PWD/none", "there is no restore point")?;
+    prompt.fails("lockgate backup list --from file://$PWD/mistyped", "the folder does not exist; check the path")?;
     prompt.fails(&format!("{as_alice} backup create"), "Alter")?;
     let content = "lockgate consume orders -b -e -f '%p %o %T %v\n' | sort; lockgate schema get --id 1
         lockgate --json group describe billing | jq -c '[.[].offsets[].committed]'";

@@ -171,7 +171,10 @@ impl PointStore {
     async fn newest_id(&self) -> Result<String, StoreError> {
         match self.ids().await?.pop() {
             Some(id) => Ok(id),
-            None => Err(rejected(format_args!("there is no restore point at {}", self.bucket.object_url("")))),
+            None => Err(rejected(format_args!(
+                "there is no restore point at {}; check the URL, or see `lockgate backup create`",
+                self.bucket.object_url("")
+            ))),
         }
     }
 
