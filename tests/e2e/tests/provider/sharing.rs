@@ -9,7 +9,6 @@ use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
 
-use super::access::Access;
 use super::fixture::ProviderFixture;
 use super::with;
 
@@ -140,12 +139,6 @@ pub(crate) fn configured_objects_survive_changes(
 #[test]
 fn configured_acls_exist_after_each_apply() -> Result<()> {
     let fixture = ProviderFixture::new()?;
-    if matches!(Access::of_this_run()?, Access::Certificate) {
-        // This listener has no SCRAM, so the provider cannot find out whether the passwords are the same.
-        fixture.applies(&clients("old", &names(COUNT)), "3 added, 0 changed, 0 destroyed")?;
-        fixture.configure(&clients("new", &names(COUNT)))?;
-        return fixture.run(&["plan"])?.refused(ErrorCount(1), "The user belongs to two resources");
-    }
     configured_objects_survive_changes(&fixture, fixture.block(), &fixture.operator)?;
     fixture.destroys(1)
 }
