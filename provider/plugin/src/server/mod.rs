@@ -9,6 +9,7 @@
 //! Our copy of the protocol uses some request types, such as `ReadDataSourceRequest`, for several RPCs.
 
 mod entry;
+mod upgrades;
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status, async_trait};
 
 use self::entry::{TypeEntry, data_source_entries, schemas_on_wire, validate_with};
+use self::upgrades::{StoredState, Upgrades, set_resource_token};
 use crate::codec::{Codec, Origin};
 use crate::list::ListEntry;
 use crate::proto::tfplugin6::provider_server::Provider as ProviderRpc;
@@ -55,6 +57,7 @@ pub(super) struct GrpcProvider {
     functions: BTreeMap<String, FunctionEntry>,
     /// A random name of this process. The process id would not do, because it repeats in containers.
     process_token: String,
+    upgrades: Upgrades,
 }
 
 impl GrpcProvider {
@@ -79,6 +82,7 @@ impl GrpcProvider {
             codec: Codec::new(provider.schema()),
             provider: Box::new(provider),
             process_token: random_token(),
+            upgrades: Upgrades::default(),
         }
     }
 
@@ -93,6 +97,11 @@ impl GrpcProvider {
         if private.get(CREATOR_TOKEN_KEY) == Some(&self.process_token) {
             self.provider.set_reused();
         }
+    }
+
+    fn stored_state(&self, type_name: &str, state: &Value) -> Result<StoredState, Status> {
+        let encoded = self.resource(type_name)?.encode(state, &[])?.unwrap_or_default().msgpack;
+        Ok(StoredState { type_name: type_name.to_owned(), encoded })
     }
 
     fn functions_on_wire(&self) -> HashMap<String, Function> {
@@ -284,6 +293,9 @@ impl ProviderRpc for GrpcProvider {
             Ok(stored) => {
                 let state = entry.handler.upgrade(stored.value.clone());
                 response.upgraded_state = entry.encode(&state, &[&stored])?;
+                if state != stored.value {
+                    self.upgrades.note_change(self.stored_state(&request.type_name, &stored.value)?, state);
+                }
             }
             Err(error) => {
                 let error = Diagnostic::error("The stored state cannot be read", error.to_string());
@@ -300,7 +312,9 @@ impl ProviderRpc for GrpcProvider {
         let private = decode_private(&request.private)?;
         self.detect_reuse(&private);
 
-        let outcome = entry.handler.read(prior.value.clone(), private).await;
+        let stored = self.stored_state(&request.type_name, &prior.value)?;
+        let upgraded = self.upgrades.ignored_result(&stored, &private).unwrap_or_else(|| prior.value.clone());
+        let outcome = entry.handler.read(upgraded, private).await;
         let state = outcome.state.unwrap_or(Value::Null);
         Ok(Response::new(ReadResourceResponse {
             new_state: entry.encode(&state, &[&prior])?,
@@ -324,6 +338,7 @@ impl ProviderRpc for GrpcProvider {
 
         let is_destroy = proposed.is_null();
         if is_destroy {
+            self.upgrades.note_planned_destruction(&private);
             let diagnostics = entry.handler.plan_destroy(prior.value, &mut private).await.to_wire();
             return Ok(Response::new(PlanResourceChangeResponse {
                 planned_state: entry.encode(&Value::Null, &[])?,
@@ -368,6 +383,7 @@ impl ProviderRpc for GrpcProvider {
         } else if prior.value.is_null() {
             let mut outcome = entry.handler.create(planned.value.clone(), config.value).await;
             self.mark_created_here(&mut outcome.private);
+            set_resource_token(&mut outcome.private);
             outcome
         } else if planned.value == prior.value {
             // Only the type of a null in a checked object has changed.
