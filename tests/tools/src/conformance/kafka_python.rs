@@ -78,6 +78,8 @@ impl Suite for KafkaPython {
         let output = output_folder(self.name())?.join(format!("{}.log", test.replace(['/', ':', '[', ']'], "_")));
         let mut command = self.pytest(Some(fixture))?;
         command.args(["-rs", "--tb=short"]).arg(format!("test/integration/{test}"));
+        // A test that is killed at the limit prints nothing, so it shows its threads before that.
+        command.arg(format!("--override-ini=faulthandler_timeout={}", LIMIT.as_secs() - 10));
         let ended = process::run(&mut command, LIMIT, &output)?;
         if ended.status.is_none() {
             return Ok(TestOutcome::Failed(format!("not done after {} s", LIMIT.as_secs())));
