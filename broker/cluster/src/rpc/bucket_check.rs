@@ -28,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 /// Interval at which the probe is written again. It is well below the hour after which a new controller deletes a
 /// probe.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
-/// Limit for one request to the bucket.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limit for looking up a probe.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for deleting the probe. A stopping broker does not wait long, because a leftover probe is deleted later.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Every restart of a broker adds one.
@@ -162,7 +162,7 @@ impl BucketCheck {
     }
 
     async fn has_probe(&self, broker: Incarnation) -> io::Result<bool> {
-        match timeout(REQUEST_TIMEOUT, self.bucket.store.head(&self.path(broker))).await? {
+        match timeout(LOOKUP_TIMEOUT, self.bucket.store.head(&self.path(broker))).await? {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
             Err(error) => Err(io::Error::other(error)),
@@ -176,10 +176,11 @@ impl BucketCheck {
         Ok(())
     }
 
+    /// Only the store limits its time. A write may first wait for several reads of
+    /// [`guard_against_restores`](lockgate_store_bucket::guard_against_restores), and its failure ends a broker's start.
     async fn write_probe(&self) -> io::Result<()> {
         let path = self.path(self.own_incarnation);
-        let put = self.bucket.store.put(&path, PutPayload::from_static(b"broker"));
-        timeout(REQUEST_TIMEOUT, put).await?.map_err(io::Error::other)?;
+        self.bucket.store.put(&path, PutPayload::from_static(b"broker")).await.map_err(io::Error::other)?;
         Ok(())
     }
 

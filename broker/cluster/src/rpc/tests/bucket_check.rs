@@ -91,6 +91,15 @@ async fn journal_member_whose_bucket_check_fails_or_times_out_is_running() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn broker_starts_although_its_probe_is_written_slowly() {
+    let delays = ThrottleConfig { wait_put_per_call: Duration::from_secs(20), ..Default::default() };
+    let bucket = Bucket { store: Arc::new(ThrottledStore::new(InMemory::new(), delays)), ..empty_bucket() };
+
+    BucketCheck::start(bucket.clone(), Incarnation(Uuid::new_v4())).await.expect("a probe");
+    assert_eq!(bucket.store.list(None).count().await, 1);
+}
+
 #[tokio::test]
 async fn deleted_probes_are_written_again() {
     let cluster = Cluster::new().await;
