@@ -188,14 +188,14 @@ test-long: test-deps ## Test exactly-once, compaction and schema ids while broke
 	$(THREE_AT_ONCE) LOCKGATE_LONGER=$(LONGER) $(LONG_E2E) --run-ignored all \
 		cluster::bucket::ten_minutes clients::transactions:: broker::compaction:: schema_registry::
 
-# These wait for minutes and hardly compute, so they run at once.
-SLOW_FAILOVERS := test(/^cluster::slow::(failovers_end|stopped_cluster)/)
+# These mostly wait for the bucket, so they run at once.
+SLOW_FAILOVERS := test(/^cluster::slow::(failovers_end|stopped_cluster).*_per_request/)
 
 .PHONY: test-damage
-test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little CPU, and a crash of all processes; takes a quarter of an hour and needs root
+test-damage: $(NEXTEST_BIN) test-deps ## Test damaged and slow buckets, little CPU, and a crash of all processes; takes 25 minutes and needs root
 	$(BUILD)
 	$(LONG_E2E) --run-ignored only -E 'not $(SLOW_FAILOVERS)' cluster::damage:: cluster::slow:: cluster::cloud_delays:: cluster::journal::folder:: broker::memory_limit::
-	NEXTEST_TEST_THREADS=5 $(LONG_E2E) --run-ignored only -E '$(SLOW_FAILOVERS)'
+	NEXTEST_TEST_THREADS=4 $(LONG_E2E) --run-ignored only -E '$(SLOW_FAILOVERS)'
 
 .PHONY: test-expensive
 test-expensive: $(NEXTEST_BIN) ## Send the most expensive request of each API beside a producer, under a cap on memory

@@ -20,6 +20,8 @@ const TOPIC: &str = "orders";
 const PARTITIONS: usize = 8;
 const FLOW_TIMEOUT: Duration = Duration::from_secs(90);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(400);
+/// With a fixed part of a core, the time depends on the machine's speed. This limit only ends a test that hangs.
+const LITTLE_CPU_TIMEOUT: Duration = Duration::from_secs(900);
 
 fn options() -> Options {
     Options { real_timing: true, cluster: vec!["shards = 5".to_owned()], ..Options::default() }
@@ -227,7 +229,7 @@ impl Drop for CpuLimit {
 }
 
 #[test]
-#[ignore = "needs root, and takes 6 minutes; `make test-damage` runs it"]
+#[ignore = "needs root, and takes 6 to 10 minutes; `make test-damage` runs it"]
 fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
     let limit = CpuLimit::new()?;
     for (after_controller, when) in [(1, "after a broker is killed"), (0, "after the controller is killed")] {
@@ -240,11 +242,11 @@ fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
         let kcat = cluster.kcat(&cluster.bootstrap())?;
         let producer = start_producer(&cluster)?;
         let consumer = Consumer::start(&cluster)?;
-        consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
+        consumer.gets_new_records(&cluster, LITTLE_CPU_TIMEOUT, "after the clients' start")?;
 
         let killed = (cluster.controller()? + after_controller) % 3;
         cluster.brokers[killed].kill()?;
-        consumer.gets_new_records(&cluster, FAILOVER_TIMEOUT, when)?;
+        consumer.gets_new_records(&cluster, LITTLE_CPU_TIMEOUT, when)?;
 
         let count = producer.finish()?;
         // kcat waits only 5 s for its login and the metadata.
