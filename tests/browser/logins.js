@@ -101,7 +101,11 @@ module.exports = {
   async "other hosts and origins are refused"({ admin }) {
     for (const origin of ["http://127.0.0.1:1", "null", ""]) assert.equal(await admin.post("change", { kind: "delete-topic", topic: "orders" }, origin), 403);
     const status = async (url) => (await admin.page.request.get(url, { headers: { host: "other.example" } })).status();
-    assert.deepEqual([await status(`${admin.base}/`), await status(process.env.METRICS)], [421, 200]);
+    assert.equal(await status(`${admin.base}/`), 421);
+
+    // The metrics take any host name. Behind a proxy they need their token, also on loopback.
+    const isBehindProxy = admin.origin.startsWith("https:");
+    assert.equal(await status(process.env.METRICS), isBehindProxy ? 401 : 200);
   },
 
   async "a link works once, at the broker and through SSH"({ t, open }) {
