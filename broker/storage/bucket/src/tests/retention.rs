@@ -87,6 +87,8 @@ impl TestShard {
     async fn wait_until_deleted(&self, handle: &dyn PartitionStore, limit: u64) {
         for _ in 0..100 {
             if self.stored_bytes().await < limit {
+                // A minute is more than `garbage_age`, so files were deleted before the shard's poll showed their merge.
+                self.shard.context.db.refresh_manifest().await.expect("a manifest");
                 return;
             }
             let offset = handle.durable_end().borrow().end;
@@ -240,19 +242,17 @@ async fn compaction_drops_deleted_records_of_shared_prefixes() {
     let (aside_id, aside) = owner.create(compacted()).await;
     let (_, trimmed) = owner.create(compacted()).await;
     let (_, kept) = owner.create(compacted()).await;
-    let mut all = Vec::new();
-    for round in 0..7 {
-        for handle in [&deleted, &aside, &trimmed] {
-            fill(&**handle, round * 5..(round + 1) * 5).await;
-        }
-        all.extend(fill(&*kept, round * 5..(round + 1) * 5).await);
-        owner.shard.flush_memory().await.expect("flushed");
+    // These are far too few files for a merge, which would put the records out of reach of the one below.
+    for handle in [&deleted, &aside, &trimmed] {
+        fill(&**handle, 0..35).await;
     }
+    let mut all = fill(&*kept, 0..20).await;
+    owner.shard.flush_memory().await.expect("flushed");
     owner.store.delete(deleted_id).await.expect("deleted");
     trimmed.trim(30).await.expect("trimmed");
     owner.store.set_aside(aside_id).await.expect("set aside");
     // These rounds write enough files for a compaction.
-    for round in 7..12 {
+    for round in 4..12 {
         all.extend(fill(&*kept, round * 5..(round + 1) * 5).await);
         owner.shard.flush_memory().await.expect("flushed");
     }
