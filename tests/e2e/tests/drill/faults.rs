@@ -36,7 +36,7 @@ impl Fault {
     pub(super) fn is_named_in(self, message: &str) -> bool {
         let phrases: &[&str] = match self {
             Self::BucketRefuses => &[
-                "restore its access to the bucket",
+                "restore their access to the bucket",
                 "403 Forbidden",
                 "the bucket does not answer",
                 "writes to the bucket are slow or failing",
