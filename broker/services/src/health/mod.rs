@@ -93,9 +93,7 @@ impl<'a> HealthReports<'a> {
         let problems = match broker["address"].as_str() {
             Some(address) if broker["id"] != self.cluster.membership.id() => {
                 let answer = ask_health(self.cluster, address.into(), &Query::Problems, PROBLEMS_TIMEOUT).await;
-                answer.unwrap_or_else(|| {
-                    vec![BrokerProblem::new("silent", "the broker did not answer in time".to_owned())]
-                })
+                answer.unwrap_or_else(|reason| vec![BrokerProblem::new("silent", reason)])
             }
             // The entry is this broker's own. A single broker has no address.
             _ => self.own_problems(),
@@ -119,12 +117,15 @@ impl<'a> HealthReports<'a> {
     }
 }
 
-/// Returns `None` if the broker does not answer.
+/// The error is for people. It names this broker, which may be the one at fault.
 async fn ask_health<T: DeserializeOwned>(
     cluster: &ClusterServices,
     peer: Address,
     query: &Query,
     time_limit: Duration,
-) -> Option<Vec<T>> {
-    timeout(time_limit, cluster.ask_peer(peer, &own_session(), query)).await.ok()?.ok()
+) -> Result<Vec<T>, String> {
+    match timeout(time_limit, cluster.ask_peer(peer, &own_session(), query)).await {
+        Ok(answer) => answer.map_err(|error| format!("broker {} could not ask it: {error}", cluster.membership.id())),
+        Err(_elapsed) => Err("the broker did not answer in time".to_owned()),
+    }
 }

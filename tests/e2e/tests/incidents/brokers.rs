@@ -85,8 +85,12 @@ fn one_broker_loses_the_bucket_beside_the_last_release() -> Result<()> {
     for _ in 0..2 {
         cluster.join(&options)?;
     }
-    let watched = WatchedCluster::watch(cluster, Waits::Shortened)?;
+    let mut watched = WatchedCluster::watch(cluster, Waits::Shortened)?;
     watched.prompt.run("lockgate topic create orders --partitions 12; lockgate group reset-offsets billing --topic orders --to-earliest")?;
+    // The first connection between two brokers needs the bucket. This command makes them.
+    let status_through_victim =
+        format!("LOCKGATE_BOOTSTRAP_SERVERS={} lockgate cluster status", watched.cluster.brokers[1].bootstrap());
+    watched.prompt.run(&status_through_victim)?;
     watched.cluster.proxies[1].set(refused_key());
     let alert = watched.first_alert(BUCKET_ALERT)?;
     ensure!(alert.labels["host"] == watched.cluster.brokers[1].http_address().to_string(), "{alert:?}");
@@ -106,6 +110,11 @@ fn one_broker_loses_the_bucket_beside_the_last_release() -> Result<()> {
             watched.prompt.until(&format!("{command} group describe billing"), "orders 11 0 0 0")?;
         }
     }
+
+    step("the status says why the broker cannot reach a new one");
+    watched.cluster.join(&options)?;
+    let status = watched.prompt.until(&format!("{status_through_victim} || true"), "broker 1 could not ask it")?;
+    ensure!(status.contains("is unreachable: bucket check"), "{status}");
     Ok(())
 }
 
