@@ -117,8 +117,11 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     for (group, result) in groups.iter().zip(results) {
         progress.push(failures.collect(&format!("offsets of group {}", group.group), result).unwrap_or_default());
     }
+    if let Some(warning) = missing_ends_warning(progress.iter().flatten()) {
+        eprintln!("lockgate: warning: {warning}");
+    }
     if let Err(error) = admin.add_backlogs(progress.iter_mut().flatten().collect()).await {
-        eprintln!("warning: the lag in seconds is missing: {error}");
+        eprintln!("lockgate: warning: the lag in seconds is missing: {error}");
     }
 
     let names = Vec::from_iter(groups.iter().map(|group| group.group.clone()));
@@ -130,6 +133,11 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
 
     crate::client::note_rebalances(admin, &names).await;
     failures.into_result()
+}
+
+fn missing_ends_warning<'a>(mut partitions: impl Iterator<Item = &'a PartitionProgress>) -> Option<String> {
+    let topic = &partitions.find(|row| row.end.is_none())?.partition.topic;
+    Some(format!("end offsets are missing; `lockgate topic describe {topic}` says why"))
 }
 
 async fn view(admin: &Admin, group: Group, partitions: Vec<PartitionProgress>) -> GroupView {
@@ -233,4 +241,23 @@ async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {
         output.print_line(&DeletedGroups { groups: &deleted }, &format!("Deleted {}.", deleted.join(", ")))?;
     }
     failures.into_result()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn progress(topic: &str, end: Option<i64>) -> PartitionProgress {
+        let partition = TopicPartition::new(topic, 0);
+        PartitionProgress { partition, committed: Some(0), end, lag: end, lag_seconds: None, lost: None }
+    }
+
+    #[test]
+    fn warning_names_a_topic_whose_end_is_missing() {
+        let partitions = [progress("audit", Some(3)), progress("orders", None)];
+
+        assert_eq!(missing_ends_warning(partitions[..1].iter()), None);
+        let warning = missing_ends_warning(partitions.iter()).expect("a warning");
+        assert!(warning.contains("`lockgate topic describe orders`"), "{warning}");
+    }
 }
