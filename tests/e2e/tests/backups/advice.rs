@@ -5,7 +5,7 @@ use lockgate_harness::arguments::Brokers;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::step;
 
-use super::{copied_cluster, follow_advice, options, prompt_of};
+use super::{advised_commands, copied_cluster, follow_advice, options, prompt_of};
 
 const VERIFY: &str = "lockgate backup verify --from \"$BACKUP\"";
 /// Changes a record in the files that follow, and keeps their size.
@@ -101,7 +101,6 @@ fn advice_shows_why_no_point_is_created() -> Result<()> {
     std::fs::remove_dir_all(cluster.bucket().join("shards/1/manifest"))?;
     cluster.brokers[0].start_again()?;
 
-    let status = follow_advice(&prompt, &prompt.fails("lockgate backup create", "shard 1 has no owner")?)?;
-    ensure!(status.contains("is missing manifest/"), "{status}");
-    Ok(())
+    let refusal = prompt.fails("lockgate backup create", "shard 1 has no owner")?;
+    prompt.fails(&advised_commands(&refusal)?, "is missing manifest/").map(drop)
 }

@@ -36,11 +36,15 @@ fn copied_cluster() -> Result<(Cluster, Prompt)> {
     Ok((cluster, prompt))
 }
 
-/// Runs all commands that a message advises, exactly as printed, and without the variable that names the cluster.
 fn follow_advice(prompt: &Prompt, message: &str) -> Result<String> {
+    prompt.run(&advised_commands(message)?)
+}
+
+/// All commands that a message advises, exactly as printed, and without the variable that names the cluster.
+fn advised_commands(message: &str) -> Result<String> {
     let commands = Vec::from_iter(message.split('`').skip(1).step_by(2));
     ensure!(!commands.is_empty(), "no command is advised:\n{message}");
-    prompt.run(&format!("unset LOCKGATE_CLUSTER\n{}", commands.join("\n")))
+    Ok(format!("unset LOCKGATE_CLUSTER\n{}", commands.join("\n")))
 }
 
 /// Starts a broker on what the commands restore to the URL `NEW`.

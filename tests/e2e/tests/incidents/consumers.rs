@@ -79,7 +79,7 @@ fn consumers_never_commit() -> Result<()> {
 
     let described =
         watched.runbook_prints(&watched.first_alert("LockgateGroupNotCommitting")?, "orders 0 - 5000 5000")?;
-    ensure!(described.contains("stuck") && described.contains(" 2h "), "{described}");
+    ensure!(described.contains("stuck") && described.contains(" 2h\n"), "{described}");
     watched.until_true("count(lockgate_group_uncommitted_lag == 5000 and lockgate_group_lag_seconds > 7200) == 2")?;
     ensure!(watched.query("lockgate_group_lag")?.is_empty(), "this metric is about committed offsets");
     watched.prompt.prints(
