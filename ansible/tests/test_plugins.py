@@ -18,7 +18,7 @@ from ansible_collections.lockgate.cluster.plugins.filter.values import admits, a
 from ansible_collections.lockgate.cluster.plugins.module_utils.addresses import split, with_port
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import parse_environment
 from ansible_collections.lockgate.cluster.plugins.module_utils.service import parse_settings
-from ansible_collections.lockgate.cluster.plugins.modules import broker_ready, host_addresses
+from ansible_collections.lockgate.cluster.plugins.modules import broker_ready, host_addresses, info
 from ansible_collections.lockgate.cluster.plugins.modules.broker_requirements import data_problems
 from ansible_collections.lockgate.cluster.plugins.modules.ssh_connection import parse_connection
 
@@ -156,6 +156,19 @@ class Machine(unittest.TestCase):
         folders = ["/home", "/srv/../root/kafka", "/var/tmp/kafka", "kafka", "/homes", "/srv/home"]
         self.assertEqual([folder for folder in folders if list(data_problems(folder, set()))], folders[:4])
         self.assertEqual([folder for folder in folders if list(data_problems(folder, {"ProtectHome"}))], folders[2:4])
+
+
+class Lag(unittest.TestCase):
+    def test_total_is_unknown_if_that_of_a_partition_is(self):
+        groups = [
+            {"group": "known", "offsets": [{"lag": 2}], "uncommitted": [{"lag": 3}]},
+            {"group": "offline", "offsets": [{"lag": 0}, {"lag": None}]},
+            {"group": "new", "offsets": []},
+        ]
+        for error, total_without_offsets in [(None, 0), ("offsets of group new: no coordinator", None)]:
+            cli = mock.Mock(warnings=[], **{"run.return_value": groups, "attempt.return_value": (groups, error)})
+            totals = {name: group["total"] for name, group in info.lag(cli).items()}
+            self.assertEqual(totals, {"known": 5, "offline": None, "new": total_without_offsets})
 
 
 class Readiness(unittest.TestCase):

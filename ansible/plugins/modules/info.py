@@ -32,11 +32,16 @@ EXAMPLES = """
 RETURN = """
 status: {description: "Brokers and shards. The other names in O(gather) are returned in the same way.", type: dict, returned: if gathered}
 topic_configs: {description: "For each topic, the values of the configs that are set on it.", type: dict, returned: if gathered}
-lag: {description: "For each group, the C(total) of its unread records and the C(offsets) of its partitions.", type: dict, returned: if gathered}
+lag:
+  description:
+    - For each group, the C(total) of its unread records and the C(offsets) of its partitions.
+    - The total is null while the lag of a partition is unknown.
+  type: dict
+  returned: if gathered
 client_config: {description: Properties of a Java client., type: dict, returned: with O(client_config_for)}
 """
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from ansible_collections.lockgate.cluster.plugins.module_utils.command_line import CommandLine, own_configs
 
@@ -57,9 +62,15 @@ LOCKGATE_ONLY = ("status", "subjects", "namespaces", "mirrors")
 BATCH_SIZE = 500
 
 
-def describe_all(cli: CommandLine, kind: str, name_field: str) -> list[dict[str, Any]]:
+class Descriptions(NamedTuple):
+    items: list[dict[str, Any]]
+    is_complete: bool
+
+
+def describe_all(cli: CommandLine, kind: str, name_field: str) -> Descriptions:
     names = [item[name_field] for item in cli.run(kind, "list")]
     described = []
+    is_complete = True
     for start in range(0, len(names), BATCH_SIZE):
         found, error = cli.attempt(kind, "describe", "--", *names[start : start + BATCH_SIZE])
         # An object may have been deleted meanwhile, or this login may not describe it. That must not hide the other objects.
@@ -67,19 +78,25 @@ def describe_all(cli: CommandLine, kind: str, name_field: str) -> list[dict[str,
             cli.fail(error)
         if error:
             cli.warnings.append(f"The result is incomplete: {error}")
+            is_complete = False
         described += found
-    return described
+    return Descriptions(described, is_complete)
 
 
 def topic_configs(cli: CommandLine) -> dict[str, Any]:
-    return {topic["name"]: own_configs(topic) for topic in describe_all(cli, "topic", "name")}
+    return {topic["name"]: own_configs(topic) for topic in describe_all(cli, "topic", "name").items}
 
 
 def lag(cli: CommandLine) -> dict[str, Any]:
+    descriptions = describe_all(cli, "group", "group")
+
     groups = {}
-    for group in describe_all(cli, "group", "group"):
+    for group in descriptions.items:
         partitions = group["offsets"] + group.get("uncommitted", [])
-        total = sum(partition.get("lag") or 0 for partition in partitions)
+        lags = [partition.get("lag") for partition in partitions]
+        # A partial sum would make a group look as if it had caught up. A group whose offsets could not be read has no partitions.
+        may_lack_offsets = not partitions and not descriptions.is_complete
+        total = None if None in lags or may_lack_offsets else sum(lags)
         groups[group["group"]] = {"total": total, "offsets": group["offsets"]}
     return groups
 
