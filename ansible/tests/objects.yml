@@ -45,7 +45,8 @@
       - {module: topic, arguments: {name: -orders, state: absent}, error: protected from deletion}
       - {module: topic, arguments: {name: -orders, partitions: 1}, error: cannot be reduced}
       - {module: topic, arguments: {name: -orders, config: {cleanup.policy: null}}, error: protected from losing records}
-      - {module: topic, arguments: {name: new, config: {retention.ms: long}}, error: INVALID_CONFIG}
+      - {module: topic, arguments: {name: new, config: {cleanup.policy: never}}, error: INVALID_CONFIG}
+      - {module: topic, arguments: {name: new, config: {retention.ms: 3d}}, error: without a unit}
       - {module: user, arguments: {name: admin, state: absent}, error: protected from deletion}
       - {module: user, arguments: {name: new}, error: needs a password}
       - {module: schema, arguments: {subject: s, schema: '"int"'}, error: cannot be read as}
